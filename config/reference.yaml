@@ -156,8 +156,15 @@ nameServers:
 
 # Entry of `clusters` in or beside which this instance runs. The instance measures round-trip times from there, and
 # writes votes, ACME challenges and the history there, which needs the role signpost-voter in config/rbac/rbac.yaml.
-# Default: null, which means the cluster with `inCluster: true`. An instance without a voting cluster only counts votes.
+# Default: null, which means the cluster with `inCluster: true` or with the key of `peering`.
+# An instance without a voting cluster only counts votes.
 cluster: cluster-2
+
+# Identity of this instance among the clusters with `peer`. Default: null.
+#   key: Required. File from `signpost keys peer`. The cluster that lists its public key is this instance's own.
+#   address: IP address and port on which peers are served. Default: 0.0.0.0:8057.
+#   kubeconfig: API server of the own cluster, as in `clusters`. Default: the service account of the pod.
+peering: null
 
 # Namespace of Signpost's own objects, the same in all clusters: votes, directives, ACME challenges, and the
 # DNSEndpoints and the Lease of `signpost publish`. Default: signpost.
@@ -169,7 +176,7 @@ clusters:
   - # Required. Name of the cluster: one DNS label. It appears in names of the form
     # <cluster>.<service>.<namespace>.<zone>.
     name: cluster-1
-    # Source of the cluster's objects. Exactly one of manifests, addresses, kubeconfig and inCluster is required.
+    # Source of the cluster's objects. Exactly one of manifests, addresses, peer, kubeconfig and inCluster is required.
     #
     # manifests: directory with YAML files as `kubectl get -o yaml` prints them. Changes are detected. Up to
     # 10000 files of up to 64 MiB each are read.
@@ -182,6 +189,11 @@ clusters:
     # true: API server of the cluster in which this process runs, with the service account of its pod.
     # Default: false.
     inCluster: false
+    # Instances of Signpost in the cluster, which serve a reduced copy of it (docs/peers.md). Its API server can then stay
+    # private. Beside kubeconfig or inCluster, the API server is read, and the keys are still accepted. Default: null.
+    #   address: IP address or host name with a port. Without it, the cluster only reads its peers.
+    #   keys: Required. Up to 8 public keys from `signpost keys peer`. An empty list locks the cluster out, but keeps its data.
+    peer: null
     # Region of the cluster, with the same value as the node label topology.kubernetes.io/region. Clients are
     # sent to their own cluster first, then to one in the same availability zone, then in the same region.
     # Default: null. If both region and availabilityZones are missing, they are read from the node labels

@@ -40,6 +40,7 @@ use signpost_xdp::XdpService;
 use snapshot_writer::SnapshotWriter;
 use sources::{Sources, prepare_sources};
 use tasks::{EndedTask, STOP_TIMEOUT, TaskName, Tasks};
+use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
@@ -59,6 +60,7 @@ use crate::net::{
     RunningListener,
 };
 use crate::pacing::wait_until;
+use crate::peering::PeerServer;
 use crate::publish;
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::report::rate_limit::{self, LimitReports};
@@ -170,6 +172,7 @@ struct Daemon {
     /// Notification that a file has other DNSSEC keys than `config`.
     keys_changed: Arc<Notify>,
     admin_state: AdminState,
+    peer_server: Arc<PeerServer>,
     query_log: Arc<QueryLog>,
     connections: Connections,
     certificates: Certificates,
@@ -196,6 +199,7 @@ impl Daemon {
         let secrets = prepare_secrets(&config, None).await?;
         check_listeners(&config, &activated)?;
         let acme_sockets = AcmeSockets::bind(&config).await.map_err(DaemonError::Bind)?;
+        let peer_listener = bind_peers(&config).await?;
         let metrics = Metrics::new();
         let scraped = certificates.clone();
         metrics.add_source(move |scrape| scraped.write_metrics(scrape));
@@ -221,6 +225,9 @@ impl Daemon {
         let source = Box::new(move |cluster: &_| status.source(cluster));
         let history = HistoryWriter::new(driver_status.history.clone(), active.clone(), source.clone());
         let acme = Acme::new(active.clone(), reader.clone(), challenges, source, &metrics);
+        let peer_server = PeerServer::new(active.clone(), driver_status.cluster_copy.clone());
+        let scraped = peer_server.clone();
+        metrics.add_source(move |scrape| scraped.write_metrics(scrape));
         let admin_state = AdminState {
             reports: ReportSources::new(active.clone(), reader.clone(), inspector.clone(), location_lookup()),
             config: active,
@@ -262,6 +269,7 @@ impl Daemon {
             discovery_pause_end: started,
             keys_changed: Arc::default(),
             admin_state,
+            peer_server,
             query_log,
             connections,
             certificates,
@@ -270,6 +278,8 @@ impl Daemon {
         };
         daemon.configure_query_log().map_err(DaemonError::QueryLog)?;
         daemon.start_file_tasks(location_watcher);
+        // Peers are served before this instance is ready, or all instances would wait for each other.
+        daemon.serve_peers(peer_listener);
         if let Some(secrets) = secrets {
             daemon.watch_secrets(secrets);
         }
@@ -290,6 +300,13 @@ impl Daemon {
         });
         info!(%address, "admin server listening");
         Ok(())
+    }
+
+    fn serve_peers(&mut self, listener: Option<TcpListener>) {
+        if let Some((listener, peering)) = listener.zip(self.config.peering.as_ref()) {
+            info!(address = %peering.address, key = %peering.identity.key.public, "listening for peers");
+            self.tasks.start(TaskName::Peers, |stop| self.peer_server.clone().run(listener, stop));
+        }
     }
 
     /// Starts the tasks that read and write the files of the current configuration.
@@ -405,6 +422,15 @@ fn check_listeners(config: &Config, activated: &ActivatedSockets) -> Result<(), 
 fn bind_admin(address: SocketAddr) -> Result<std::net::TcpListener, DaemonError> {
     let (transport, key) = (Transport::Tcp, "admin.address".to_owned());
     std::net::TcpListener::bind(address)
+        .map_err(|source| DaemonError::Bind(BindError { address, transport, key, source }))
+}
+
+async fn bind_peers(config: &Config) -> Result<Option<TcpListener>, DaemonError> {
+    let Some(address) = config.peering.as_ref().map(|peering| peering.address) else { return Ok(None) };
+    let (transport, key) = (Transport::Tcp, "peering.address".to_owned());
+    TcpListener::bind(address)
+        .await
+        .map(Some)
         .map_err(|source| DaemonError::Bind(BindError { address, transport, key, source }))
 }
 

@@ -10,10 +10,11 @@
 //! | [`mailbox`] | passes accumulated changes to a slower task |
 //! | [`pacing`] | yields the processor core during long-running work, and waits for deadlines |
 //! | [`config`] | parses and validates the configuration |
-//! | [`source`] | reads clusters from Kubernetes API servers or manifests, and sends updates |
+//! | [`source`] | reads clusters from Kubernetes API servers, peers or manifests, and sends updates |
 //! | [`metrics`] | exports Prometheus metrics |
 //! | [`query_log`] | logs a sample of the queries |
 //! | [`net`] | receives queries and sends responses over UDP, TCP, TLS, HTTPS and QUIC |
+//! | [`peering`] | serves a reduced copy of the own cluster to the instances of other clusters |
 //! | [`health`] | sends the probes, and writes this instance's ballots |
 //! | [`history`] | stores the failovers and recoveries, and writes Kubernetes Events |
 //! | [`acme`] | receives, verifies and stores the dynamic updates with which ACME clients answer their challenges |
@@ -51,6 +52,7 @@ pub mod mailbox;
 pub mod metrics;
 pub mod net;
 pub mod pacing;
+pub mod peering;
 pub mod publish;
 pub mod query_log;
 pub mod report;

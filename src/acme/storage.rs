@@ -35,6 +35,11 @@ impl ChallengeStorage {
         let removed = || UpdateResult::Failed.because("the configuration has changed");
         let acme = config.acme.as_ref().ok_or_else(removed)?;
         let key = acme.keys.iter().find(|key| key.name == update.key).ok_or_else(removed)?;
+        if acme.own_cluster.is_none() && config.has_peers() {
+            return Err(
+                UpdateResult::Forbidden.because("this instance only reads its peers; send updates to one of them")
+            );
+        }
         let Some(cluster) = acme.own_cluster.map(|id| config.cluster(id)) else { return Ok(()) };
         let status = source(&cluster.name).ok_or_else(removed)?;
         let failed = |error: ApiError| {

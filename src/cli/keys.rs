@@ -1,4 +1,4 @@
-//! `signpost keys`: creates DNSSEC keys, shows them, and replaces them without an interruption.
+//! `signpost keys`: creates DNSSEC keys, shows them, and replaces them without an interruption. It also creates the keys of peers.
 
 use std::fmt::{self, Display};
 use std::fs;
@@ -12,7 +12,7 @@ use signpost_core::dns::dnssec::{Algorithm, SigningKey};
 use signpost_core::dns::names::Name;
 
 use super::{Output, OutputFormat};
-use crate::config::{KeyFile, parse_path, shell_word};
+use crate::config::{KeyFile, parse_path, peer_key, shell_word};
 use crate::diagnose::parse_stub;
 use crate::setup::rollover;
 
@@ -59,6 +59,12 @@ enum KeysCommand {
         /// Begin the next stage without checks and without waiting. If that is too early, validating resolvers fail.
         #[arg(long)]
         force: bool,
+    },
+    /// Create the key with which the instances of a cluster identify themselves to their peers, and print the public key.
+    Peer {
+        /// File for the private key. If it exists, it is kept, and its public key is printed.
+        #[arg(value_parser = parse_path)]
+        file: PathBuf,
     },
 }
 
@@ -123,6 +129,13 @@ pub fn run(arguments: &KeysArgs) -> Result<String, String> {
     let directory = &arguments.directory;
     let zones = match &arguments.command {
         None => list_zones(directory)?.iter().map(|zone| report(directory, zone, None)).collect::<Result<_, _>>()?,
+        Some(KeysCommand::Peer { file }) => {
+            let public = peer_key::read_or_create(file)?.public;
+            return match arguments.format {
+                OutputFormat::Table => Ok(public + "\n"),
+                OutputFormat::Json => super::to_json(&serde_json::json!({"file": file, "publicKey": public})),
+            };
+        }
         Some(KeysCommand::Generate { zone, algorithm, ttl }) => {
             KeyFile::create(directory, zone, (*algorithm).into(), *ttl)?;
             let step = format!(

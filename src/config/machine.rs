@@ -9,8 +9,8 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use signpost_core::dns::dnssec::ZoneKeys;
 use signpost_core::dns::names::Name;
 use signpost_core::model::{CookieSecret, CookieSecrets};
-use signpost_core::settings::TsigSecret;
 use signpost_core::settings::document::{Machine, PathKind};
+use signpost_core::settings::{PeerKey, TsigSecret};
 
 /// Minimum length of the secret of a TSIG key in octets.
 const MIN_TSIG_SECRET: usize = 16;
@@ -73,6 +73,10 @@ impl Machine for ThisMachine {
             let file = file.display();
             format!("{file} has no secret of at least {MIN_TSIG_SECRET} octets in base64; `openssl rand -base64 32` prints one")
         })
+    }
+
+    fn peer_key(&self, file: &Path) -> Result<PeerKey, String> {
+        super::peer_key::read(file)
     }
 
     fn zone_keys(&self, directory: &Path, zone: &Name) -> Result<ZoneKeys, String> {

@@ -10,6 +10,7 @@
 mod federate;
 mod keys;
 mod machine;
+pub mod peer_key;
 #[cfg(test)]
 mod schema_tests;
 mod yaml;
@@ -72,7 +73,12 @@ impl ConfigOrigin {
             ConfigOrigin::Publish(path) => load_with(path, |at| {
                 let message = "`signpost publish` needs this section, with the cluster for the DNSEndpoint objects";
                 at.key("publish").report_if(!at.key("publish").is_set(), message);
-                Config::read(at).for_publishing()
+                let config = Config::read(at).for_publishing();
+                at.key("publish").key("cluster").report_if(
+                    config.publish.as_ref().is_some_and(|publish| publish.source.peer().is_some()),
+                    "this instance reaches only the peer of that cluster; run `signpost publish` there",
+                );
+                config
             }),
             ConfigOrigin::DryRun(path) => {
                 Ok(Config { admin: None, health: None, state_directory: None, ..load(path)?.for_publishing() })

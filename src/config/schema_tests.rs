@@ -20,10 +20,14 @@ zones:
     order: &order [a, [b], {any: 1}]
     clients: &clients [{continents: [a], countries: [a], regions: [a], cidrs: [a], order: *order}]
     services: [{order: *order, clients: *clients}]
-clusters: [{name: a, addresses: [a], kubeconfig: a, namespaces: [a], globalIngressCidrs: [a]}]
+clusters: [{name: a, addresses: [a], kubeconfig: a, namespaces: [a], globalIngressCidrs: [a], peer: {keys: [a]}}]
+peering: {key: a, kubeconfig: a}
 listeners: [{addresses: [a], view: {internal: a}, xdp: {interface: a}, tls: {key: a}}]
 limits: {udpWorkers: 1}
 ";
+
+/// Third way to write a key that `reference.yaml` shows without a value.
+const FURTHER_FORMS: &str = "peering: {key: a, kubeconfig: {file: a}}";
 
 /// Other ways to write the keys that `federate-reference.yaml` shows in one way only.
 const OTHER_FORMS_OF_FEDERATION: &str = "
@@ -42,20 +46,20 @@ struct Keys {
 
 impl Keys {
     fn of_server() -> Keys {
-        Keys::new("reference.yaml", OTHER_FORMS, Config::read)
+        Keys::new("reference.yaml", &[OTHER_FORMS, FURTHER_FORMS], Config::read)
     }
 
     fn of_federation() -> Keys {
-        Keys::new("federate-reference.yaml", OTHER_FORMS_OF_FEDERATION, FederateConfig::read)
+        Keys::new("federate-reference.yaml", &[OTHER_FORMS_OF_FEDERATION], FederateConfig::read)
     }
 
-    fn new<T>(reference: &str, other_forms: &str, read: fn(&Key<'_>) -> T) -> Keys {
+    fn new<T>(reference: &str, other_forms: &[&str], read: fn(&Key<'_>) -> T) -> Keys {
         let path = repository().join("config").join(reference);
         let text = fs::read_to_string(&path).unwrap();
-        let [shown, other] = [&text, other_forms].map(|text| yaml::parse(text).unwrap());
+        let shown = yaml::parse(&text).unwrap();
         let mut keys = Keys::default();
         keys.add_comments(&shown, "", &text.lines().collect::<Vec<_>>());
-        for root in [shown, other] {
+        for root in [shown].into_iter().chain(other_forms.iter().map(|text| yaml::parse(text).unwrap())) {
             let document = Document::new(&path, &ThisMachine);
             read(&document.key(&root));
             for (path, forms) in document.forms.take() {
@@ -139,7 +143,8 @@ impl Keys {
 
     /// Reports whether the reference has the key, or names it in the comment of an enclosing key.
     fn is_shown(&self, parent: &str, name: &str) -> bool {
-        // The reference describes `clients` only once, for the zone.
+        // The reference describes `clients` only once, for the zone, and `kubeconfig` for the clusters.
+        let parent = &parent.replace("peering.kubeconfig", "clusters[].kubeconfig");
         let comment = self.comments.get(&parent.trim_end_matches("[]").replace("services[].clients", "clients"));
         let is_in_other_entry = self.comments.contains_key(&child(parent, name));
         is_in_other_entry || comment.is_some_and(|comment| comment.contains(&format!("{name}:")))

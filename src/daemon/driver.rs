@@ -3,6 +3,7 @@
 mod status;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::future::BoxFuture;
@@ -30,6 +31,7 @@ use super::resolver::{BalancerNameResolver, hostname_resolver};
 use crate::files::snapshot::{self, ClusterSnapshot};
 use crate::health::{HealthTasks, instance_name, random_number};
 use crate::pacing::wait_until;
+use crate::peering::{CopyWriter, SourceProgress};
 use crate::report::{Inspector, InspectorClient, InspectorRequest};
 use crate::source::status::SourceStatus;
 use crate::source::{SharedClusterId, SourceMessage};
@@ -54,6 +56,7 @@ pub struct Driver {
     /// State shared with the task that reads each configured cluster, indexed by [`ClusterId`].
     handles: Vec<ClusterHandle>,
     health_tasks: HealthTasks,
+    copy_writer: CopyWriter,
     resolver: BalancerNameResolver,
     lookups: FuturesUnordered<BoxFuture<'static, Event>>,
     requests: mpsc::Receiver<InspectorRequest>,
@@ -93,6 +96,7 @@ impl Driver {
             instance: (instance_name() + suffix).into(),
         };
         let (client, requests) = InspectorClient::new();
+        let status = Arc::<DriverStatus>::default();
         let driver = Driver {
             control: Control::new(publisher, environment),
             started,
@@ -101,7 +105,8 @@ impl Driver {
             resolver: hostname_resolver(&config),
             lookups: FuturesUnordered::new(),
             requests,
-            status: Arc::default(),
+            copy_writer: CopyWriter::new(status.cluster_copy.clone()),
+            status,
         };
         driver.publish_clusters();
         driver.publish_metrics();
@@ -139,10 +144,14 @@ impl Driver {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                // The first three have limited rates. They come before the updates, so that busy clusters do not delay them.
+                // The first five have limited rates. They come before the updates, so that busy clusters do not delay them.
                 results = self.health_tasks.next_results(UPDATES_PER_BATCH) => self.handle(results),
                 _ = contact_checks.tick(), if has_watches => self.report_contacts(),
                 () = self.status.metrics_requested(scrape_pause_end) => scrape_pause_end = self.answer_scrape(),
+                () = self.status.cluster_copy.progress_requested.notified() => {}
+                () = self.status.cluster_copy.lists_requested.notified() => {
+                    self.control.config().shared_cluster().into_iter().for_each(|own| self.perform(Action::Relist(own)));
+                }
                 Some(message) = updates.recv() => {
                     let received_at = Instant::now();
                     batch = Some((self.apply_updates(message, &mut updates), received_at));
@@ -160,6 +169,7 @@ impl Driver {
                 }
                 () = next_turn(self.control.pending_work()) => {}
             }
+            self.publish_copy(&mut updates);
             self.compile().await;
             // A long list is compiled in several turns, so its updates are only measured if nothing is left.
             if let Some((count, received_at)) = batch.filter(|_| self.control.pending_work().is_none()) {
@@ -182,10 +192,26 @@ impl Driver {
         (self, updates)
     }
 
+    /// Sends the changes of the own cluster to the peers.
+    fn publish_copy(&mut self, queue: &mut mpsc::Receiver<SourceMessage>) {
+        let Some(own) = self.control.config().shared_cluster() else { return };
+        let status = self.source(own).clone();
+        let progress = SourceProgress::read(self.control.config().cluster(own), &status);
+        // The progress may count a list that is still in the queue. Peers would get it as an empty one.
+        let mut queued = queue.len() as u64;
+        while queued > 0
+            && let Ok(message) = queue.try_recv()
+        {
+            queued = queued.saturating_sub(self.apply_updates(message, queue));
+        }
+        self.copy_writer.publish(&mut self.control, own, &status, progress);
+    }
+
     fn publish_clusters(&self) {
         let clusters = self.control.config().clusters_with_ids().map(|(id, cluster)| PublishedCluster {
             name: cluster.name.clone(),
             is_synced: self.control.cluster(id).is_synced,
+            is_peer: cluster.source.peer().is_some() && cluster.is_watched(),
             source: self.source(id).clone(),
         });
         self.status.publish_clusters(clusters.collect());
@@ -227,6 +253,14 @@ impl Driver {
             if update.kind() == ObjectKind::Directive {
                 self.handle(Event::WallClock(Timestamp::now()));
             }
+            let config = self.control.config();
+            if config.shared_cluster() == Some(cluster) {
+                self.copy_writer.record(
+                    &config.cluster(cluster).name,
+                    &update,
+                    config.limits.objects_per_cluster as usize,
+                );
+            }
             self.handle(Event::ClusterUpdate(cluster, update));
             count += 1;
         }
@@ -234,7 +268,10 @@ impl Driver {
     }
 
     fn report_contacts(&mut self) {
-        for (cluster, _) in self.control.config().clone().clusters_with_ids() {
+        for (cluster, config) in self.control.config().clone().clusters_with_ids() {
+            if config.source.peer().is_some() {
+                self.handle(Event::HeldReadiness(cluster, self.source(cluster).held_by_peer.load(Relaxed)));
+            }
             self.handle(Event::Contact(cluster, self.source(cluster).last_contact()));
         }
     }
@@ -250,6 +287,10 @@ impl Driver {
         self.handles.iter().zip(config.clusters_with_ids()).for_each(|(handle, (id, _))| handle.number.set(id));
         self.resolver = hostname_resolver(&config);
         self.health_tasks.stop_writer();
+        let shared = |config: &Config| config.shared_cluster().map(|id| config.cluster(id).name.clone());
+        if shared(&config) != shared(self.control.config()) {
+            self.copy_writer = CopyWriter::new(self.status.cluster_copy.clone());
+        }
         self.handle(Event::SettingsChanged(Box::new(NewSettings { config, zones, geo_map })));
         self.control.config().clusters_with_ids().for_each(|(id, _)| self.hand_over_objects(id));
         self.publish_clusters();

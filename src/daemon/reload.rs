@@ -14,7 +14,9 @@ use super::location_files::LocationFilesWatcher;
 use super::registered_clusters::store_registrations;
 use super::sources::prepare_sources;
 use super::tasks::TaskName;
-use super::{Daemon, DaemonError, LISTENERS, key_files, notify_supervisor, read_location_files, start_driver};
+use super::{
+    Daemon, DaemonError, LISTENERS, bind_peers, key_files, notify_supervisor, read_location_files, start_driver,
+};
 use crate::config::ActiveConfig;
 use crate::metrics::ReloadResult;
 use crate::net::{self, BoundListener};
@@ -35,6 +37,8 @@ pub(super) struct PreparedReload {
     secrets: Option<secrets::SecretSource>,
     /// New listeners with their sockets, which are already bound.
     bound: Vec<(Listener, BoundListener)>,
+    /// Socket for peers, if its address is new.
+    peer_listener: Option<tokio::net::TcpListener>,
 }
 
 impl Daemon {
@@ -103,7 +107,7 @@ impl Daemon {
         }
         let zones = self.admin_state.config.load().zones.clone();
         let loaded = LoadedConfig { config, zones, geo_map, location_files, certificates: self.certificates.clone() };
-        self.apply(PreparedReload { loaded, sources, secrets: None, bound: Vec::new() }).await
+        self.apply(PreparedReload { loaded, sources, secrets: None, bound: Vec::new(), peer_listener: None }).await
     }
 
     /// Prepares a new configuration. Everything that can fail happens here, before anything changes.
@@ -131,7 +135,10 @@ impl Daemon {
                 net::bind(listener, &loaded.config.limits, LISTENERS, &self.activated).map_err(DaemonError::Bind)?;
             bound.push((listener.clone(), socket));
         }
-        Ok(PreparedReload { loaded, sources, secrets, bound })
+        let address = |config: &Config| config.peering.as_ref().map(|peering| peering.address);
+        let peer_listener =
+            if address(&loaded.config) == address(&self.config) { None } else { bind_peers(&loaded.config).await? };
+        Ok(PreparedReload { loaded, sources, secrets, bound, peer_listener })
     }
 
     /// Reports whether the task that reads the cluster `name` can keep running with the new configuration. A change of the
@@ -159,7 +166,7 @@ impl Daemon {
 
     /// Switches to a prepared configuration. Listeners and sources that it does not change keep running.
     async fn apply(&mut self, prepared: PreparedReload) -> Result<(), DaemonError> {
-        let PreparedReload { loaded, sources, secrets, bound } = prepared;
+        let PreparedReload { loaded, sources, secrets, bound, peer_listener } = prepared;
         let config = loaded.config.clone();
         for key in keys_for_next_start(&self.config, &config) {
             warn!(key, "changed key takes effect at the next start");
@@ -171,6 +178,10 @@ impl Daemon {
         self.stop_changed_listeners(&config).await?;
         self.stop_changed_clusters(&config).await?;
         self.rebuild_table(loaded, sources).await?;
+        if peer_listener.is_some() || config.peering.is_none() {
+            self.tasks.stop(&[TaskName::Peers]).await?;
+            self.serve_peers(peer_listener);
+        }
         self.replace_secrets_watcher(secrets, &config).await?;
         if let Err(error) = self.configure_query_log() {
             warn!(error = error.to_string(), "cannot start a thread for the query log, keeping its previous settings");

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::{FutureExt, OptionFuture};
 use jiff::Timestamp;
-use signpost_core::index::{ObjectKey, ObjectKind};
+use signpost_core::index::{Object, ObjectKey, ObjectKind};
 use signpost_core::metrics::Scrape;
 use signpost_core::model::{ClusterId, Label, ServiceKey};
 use signpost_core::settings::Config;
@@ -119,10 +119,18 @@ fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Option<SnapshotS
     let head = SnapshotHeader::new(config.cluster(cluster), written, sync_point);
     let mut lines = Vec::new();
     snapshot::write_hostnames(&mut lines, state.control.hostnames().resolved_in(&head.cluster));
-    state.control.index().exports(cluster).for_each(|export| snapshot::write_export(&mut lines, export));
-    state.control.index().imports(cluster).for_each(|import| snapshot::write_import(&mut lines, import));
+    state
+        .control
+        .index()
+        .exports(cluster)
+        .for_each(|export| snapshot::write_object(&mut lines, Object::Export(export)));
+    state
+        .control
+        .index()
+        .imports(cluster)
+        .for_each(|import| snapshot::write_object(&mut lines, Object::Import(import)));
     for (key, directive) in state.control.directives().directives(cluster) {
-        snapshot::write_directive(&mut lines, key.clone(), directive.clone());
+        snapshot::write_object(&mut lines, Object::Directive(key.clone(), directive.clone()));
     }
     if let Some(health) = state.control.health() {
         snapshot::write_health(&mut lines, health.save(&head.cluster));
@@ -137,7 +145,7 @@ fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Option<SnapshotS
 fn snapshot_host_lines(state: &Inspector<'_>, cluster: ClusterId, kind: ObjectKind, keys: &[ObjectKey]) -> Vec<u8> {
     let mut lines = Vec::new();
     let objects = keys.iter().filter_map(|key| state.control.index().host_object(cluster, kind, key));
-    objects.for_each(|object| snapshot::write_host_object(&mut lines, object));
+    objects.for_each(|object| snapshot::write_object(&mut lines, object));
     lines
 }
 
@@ -242,7 +250,7 @@ impl SnapshotWriter {
             draft = append(draft, lines).await?;
         }
         for kind in host_kinds {
-            let keys = inspector.inspect(move |state| state.control.index().host_object_keys(cluster, kind)).await;
+            let keys = inspector.inspect(move |state| state.control.index().object_keys(cluster, kind)).await;
             for keys in keys.ok_or(io::ErrorKind::Interrupted)?.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
                 let lines = inspector.inspect(move |state| snapshot_host_lines(state, cluster, kind, &keys)).await;
                 draft = append(draft, lines).await?;

@@ -28,6 +28,7 @@ pub enum TaskName {
     /// Threads and connections of a listener. The value omits the XDP settings ([`Listener::without_xdp`]).
     Listener(Box<Listener>),
     Publish,
+    Peers,
     QueryLog,
     Source(Label),
     Snapshots,
@@ -137,7 +138,7 @@ impl TaskName {
     /// snapshots need the driver. The history must get the driver's last event.
     fn stop_stage(&self) -> u8 {
         match self {
-            TaskName::Listener(_) | TaskName::Publish => 0,
+            TaskName::Listener(_) | TaskName::Publish | TaskName::Peers => 0,
             TaskName::QueryLog | TaskName::Source(_) => 1,
             TaskName::Snapshots => 2,
             TaskName::Driver
@@ -158,6 +159,7 @@ impl fmt::Display for TaskName {
         match self {
             TaskName::Listener(listener) => write!(f, "the listener on {}", listener.address),
             TaskName::Publish => f.write_str("the writer of DNSEndpoints"),
+            TaskName::Peers => f.write_str("the server for peers"),
             TaskName::QueryLog => f.write_str("the query log"),
             TaskName::Source(cluster) => write!(f, "the source of {cluster}"),
             TaskName::Snapshots => f.write_str("the snapshot writer"),

@@ -124,6 +124,10 @@ impl CheckReport {
         let all: Vec<_> = config.clusters.iter().map(|cluster| dispatch::read_once(cluster, &config.limits)).collect();
         for (cluster, contents) in config.clusters.iter().zip(&all) {
             let name = &cluster.name;
+            if cluster.source.peer().is_some() {
+                self.notes.push(format!("{name}: services unknown, peers are not queried"));
+                continue;
+            }
             let Some(contents) = contents else {
                 self.add_unread(check_credentials(PreparedSource::new(cluster)), &format!("{name}: services"));
                 continue;

@@ -29,6 +29,9 @@ pub async fn diagnose_cluster(
     clusters: &[ClusterConfig],
     check_uid: impl FnOnce(String) -> Finding,
 ) -> Vec<Finding> {
+    if let Some(link) = cluster.source.peer() {
+        return super::peer::check(&cluster.name, link, check_uid).await;
+    }
     let mut findings = Vec::from_iter(check_context_name(cluster, clusters));
     let timing = Timing { read_timeout: Timing::default().request_timeout, ..Timing::default() };
     let api = match access::open(cluster.name.as_str(), &cluster.source, timing).await {

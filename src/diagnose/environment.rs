@@ -12,7 +12,7 @@ use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::index::ObjectKind;
 use signpost_core::model::probe_spec::RECOMMENDED_PROBE;
 use signpost_core::model::{Label, View, ViewRule, count_of};
-use signpost_core::settings::{ClusterConfig, Config, Schema, ZoneConfig};
+use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Schema, ZoneConfig};
 
 use super::cluster::{diagnose_cluster, diagnose_voters};
 use super::known_uids::KnownUids;
@@ -167,6 +167,7 @@ fn check_uid(cluster: &Label, uid: String, known: &KnownUids, owners: &mut BTree
 
 fn check_cluster(cluster: &ClusterConfig, config: &Config, check_uid: impl FnOnce(String) -> Finding) -> Vec<Finding> {
     match dispatch::read_once(cluster, &config.limits) {
+        Some(_) if cluster.source == ClusterSource::Reader => vec![Finding::passed("only reads its peers")],
         Some(read) => {
             let count = read.problems.len();
             let text = format!("{} in {}", count_of(read.of_kind(ObjectKind::Service).len(), "Service"), read.origin);

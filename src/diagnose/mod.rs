@@ -7,6 +7,7 @@ mod encrypted;
 mod environment;
 pub mod known_uids;
 mod lookup;
+mod peer;
 mod provider;
 mod query;
 mod stub;

@@ -97,18 +97,23 @@ impl Confirmation<'_> {
     pub fn wait(&self, name: &str, data: Option<&DirectiveData>, timeout: Duration) -> Result<String, String> {
         let start = Instant::now();
         loop {
-            let progress = self.ask().map(|known| progress(&known, name, data, Timestamp::now()));
-            let reason = match progress {
-                Ok(Ok(state)) => return Ok(state),
-                Ok(Err(reason)) => reason.to_owned(),
-                Err(error) => error,
-            };
+            let reason =
+                match self.ask().map(|known| (progress(&known, name, data, Timestamp::now()), known.lagging_voters)) {
+                    Ok((Ok(state), lagging)) if lagging.is_empty() => return Ok(state),
+                    Ok((Ok(_), lagging)) => {
+                        format!("it has applied the change, but the ballots of {} do not show it", lagging.join(", "))
+                    }
+                    Ok((Err(reason), _)) => reason.to_owned(),
+                    Err(error) => error,
+                };
             if start.elapsed() >= timeout {
                 let address = self.config.admin.as_ref().map(SocketAddr::to_string).unwrap_or_default();
                 let cluster = &self.cluster.name;
+                let advice = "; if a cluster is dead or cut off, set its `weight: 0` at all other instances and reload";
+                let advice = if self.config.has_peers() { advice } else { "" };
                 return Err(format!(
                     "the change is written to {cluster}, but the server at {address} has not confirmed it within {timeout:?}: \
-                     {reason}"
+                     {reason}{advice}"
                 ));
             }
             sleep(POLL_INTERVAL);

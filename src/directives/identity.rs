@@ -55,7 +55,9 @@ impl ClusterAccess {
         let of_init = own_credentials(&config.path, &cluster.name).filter(|_| self.kubeconfig.is_none());
         let named = of_init.into_iter().chain(names.into_iter().flatten().map(|name| source(Some(name)))).find(exists);
         match (&self.kubeconfig, named) {
-            (None, Some(own)) if is_read_only(cluster).await => Ok(own),
+            (None, Some(own)) if cluster.source.peer().is_some() || is_read_only(cluster).await => Ok(own),
+(None, None) if cluster.source.peer().is_some() => Err(format!(
+"peers cannot write, and your kubeconfig has no context \"{}\": select the cluster with --context", cluster.name)),
             (None, _) => Ok(cluster.source.clone()),
             (Some(file), named) => named.or(Some(source(None)).filter(exists)).ok_or_else(|| {
                 let (file, name) = (file.display(), &cluster.name);

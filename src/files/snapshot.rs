@@ -18,7 +18,8 @@
 //! {"end":{"lines":11,"sha256":"..."}}
 //! ```
 //!
-//! The last line has the checksum of all lines before it.
+//! The last line has the checksum of all lines before it. Peers send their objects in the same form, and also have lines with
+//! `load` and `acme`.
 //!
 //! Unknown keys are ignored, so that upgrades and downgrades of Signpost both work. An incompatible change
 //! requires a new `format`. A snapshot is written to a temporary file that then replaces the old one, so a
@@ -40,7 +41,7 @@ use signpost_core::index::{Object, ObjectKey, ObjectKind, ServiceObjects};
 use signpost_core::model::directive::Directive;
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::model::{
-    EndpointSlice, Gateway, Label, Namespace, Route, Service, ServiceExport, ServiceImport, ServiceKey,
+    EndpointSlice, Gateway, Label, LoadReport, Namespace, Route, Service, ServiceExport, ServiceImport, ServiceKey,
 };
 use signpost_core::settings::ClusterConfig;
 use signpost_core::settings::ClusterScope;
@@ -117,7 +118,7 @@ pub enum SnapshotError {
 /// One JSON line of a snapshot file. It holds one item, such as the header or a Service; unrelated fields are unset.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct SnapshotLine {
+pub struct SnapshotLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     header: Option<SnapshotHeader>,
     #[serde(skip_serializing_if = "ResolvedHostnames::is_empty")]
@@ -144,6 +145,10 @@ struct SnapshotLine {
     namespace: Option<Namespace>,
     #[serde(skip_serializing_if = "Option::is_none")]
     directive: Option<Directive>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    load: Option<LoadReport>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    acme: Option<BTreeMap<String, String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<ObjectKey>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -191,13 +196,55 @@ impl SnapshotHeader {
     /// Returns the cluster's UID and the resourceVersions to resume watches from, without kinds unknown to this version.
     pub fn sync_point(&self) -> SyncPoint {
         let version = |KindVersion { kind, namespace, resource_version }: &KindVersion| {
-            let kind = ObjectKind::ALL.into_iter().find(|known| known.label() == kind)?;
+            let kind = ObjectKind::from_label(kind)?;
             Some(((kind, namespace.clone()), resource_version.clone()))
         };
         SyncPoint {
             cluster_uid: self.uid.clone(),
             resource_versions: self.versions.iter().filter_map(version).collect(),
         }
+    }
+}
+
+impl SnapshotLine {
+    /// Returns the line of an object. That of a ballot is empty, because ballots are never stored.
+    pub fn new(object: Object) -> SnapshotLine {
+        let mut line = SnapshotLine::default();
+        match object {
+            Object::Service(service) => {
+                (line.probe, line.service) = (service.probe.as_ref().map(ToString::to_string), Some(service));
+            }
+            Object::Slice(slice) => line.slice = Some(slice),
+            Object::Export(export) => line.export = Some(export),
+            Object::Import(import) => line.import = Some(import),
+            Object::Route(route) => line.route = Some(route),
+            Object::Gateway(gateway) => line.gateway = Some(gateway),
+            Object::Namespace(namespace) => line.namespace = Some(namespace),
+            Object::Load(load) => line.load = Some(load),
+            Object::Directive(key, directive) => (line.key, line.directive) = (Some(key), Some(directive)),
+            Object::AcmeUpdates(key, data) => (line.key, line.acme) = (Some(key), Some(data)),
+            Object::Ballot(_) => {}
+        }
+        line
+    }
+
+    /// Returns the object of the line, if it has one. A probe that this version cannot parse gives way to the default.
+    pub fn into_object(self) -> Option<Object> {
+        if let Some(service) = self.service {
+            let probe = self.probe.and_then(|text| ProbeSpec::parse(&text, &service.ports).ok());
+            return Some(Object::Service(Service { probe: probe.map(Arc::new), ..service }));
+        }
+        if let Some(key) = self.key {
+            let acme = self.acme.map(|data| Object::AcmeUpdates(key.clone(), data));
+            return self.directive.map(|directive| Object::Directive(key, directive)).or(acme);
+        }
+        (self.slice.map(Object::Slice))
+            .or_else(|| self.export.map(Object::Export))
+            .or_else(|| self.import.map(Object::Import))
+            .or_else(|| self.route.map(Object::Route))
+            .or_else(|| self.gateway.map(Object::Gateway))
+            .or_else(|| self.namespace.map(Object::Namespace))
+            .or_else(|| self.load.map(Object::Load))
     }
 }
 
@@ -211,12 +258,9 @@ fn push_line(out: &mut Vec<u8>, line: &SnapshotLine) {
 pub fn write_service(out: &mut Vec<u8>, objects: ServiceObjects) {
     let ServiceObjects { service, slices_overdue: overdue, slices } = objects;
     if let Some(service) = service {
-        let probe = service.probe.as_ref().map(ToString::to_string);
-        push_line(out, &SnapshotLine { service: Some(service), probe, overdue, ..SnapshotLine::default() });
+        push_line(out, &SnapshotLine { overdue, ..SnapshotLine::new(Object::Service(service)) });
     }
-    slices
-        .into_iter()
-        .for_each(|slice| push_line(out, &SnapshotLine { slice: Some(slice), ..SnapshotLine::default() }));
+    slices.into_iter().for_each(|slice| write_object(out, Object::Slice(slice)));
 }
 
 /// Appends the resolved hostnames of load balancers, if there are any.
@@ -226,32 +270,8 @@ pub fn write_hostnames(out: &mut Vec<u8>, hostnames: ResolvedHostnames) {
     }
 }
 
-pub fn write_export(out: &mut Vec<u8>, export: ServiceExport) {
-    push_line(out, &SnapshotLine { export: Some(export), ..SnapshotLine::default() });
-}
-
-pub fn write_import(out: &mut Vec<u8>, import: ServiceImport) {
-    push_line(out, &SnapshotLine { import: Some(import), ..SnapshotLine::default() });
-}
-
-/// Appends a route, Ingress, Gateway, ListenerSet or Namespace.
-///
-/// # Panics
-///
-/// Panics if the object has another kind.
-pub fn write_host_object(out: &mut Vec<u8>, object: Object) {
-    let line = match object {
-        Object::Route(route) => SnapshotLine { route: Some(route), ..SnapshotLine::default() },
-        Object::Gateway(gateway) => SnapshotLine { gateway: Some(gateway), ..SnapshotLine::default() },
-        Object::Namespace(namespace) => SnapshotLine { namespace: Some(namespace), ..SnapshotLine::default() },
-        other => unreachable!("a {} has nothing to do with host names", other.kind().name()),
-    };
-    push_line(out, &line);
-}
-
-/// Appends a directive (an operator's override, such as a drain).
-pub fn write_directive(out: &mut Vec<u8>, key: ObjectKey, directive: Directive) {
-    push_line(out, &SnapshotLine { directive: Some(directive), key: Some(key), ..SnapshotLine::default() });
+pub fn write_object(out: &mut Vec<u8>, object: Object) {
+    push_line(out, &SnapshotLine::new(object));
 }
 
 /// Appends a line with the health of the cluster's addresses, if there are any.
@@ -383,42 +403,12 @@ fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot,
 }
 
 impl ClusterSnapshot {
-    fn add(&mut self, line: SnapshotLine) {
-        let SnapshotLine {
-            header: _,
-            hostnames,
-            service,
-            probe,
-            overdue,
-            slice,
-            export,
-            import,
-            gateway,
-            route,
-            directive,
-            key,
-            namespace,
-            health,
-            waits,
-            end: _,
-        } = line;
-        self.hostnames.extend(hostnames);
-        if let Some(mut service) = service {
-            // The text was written from a valid specification for these ports, so parsing succeeds.
-            let probe = probe.and_then(|text| ProbeSpec::parse(&text, &service.ports).ok());
-            service.probe = probe.map(Arc::new);
-            self.overdue.extend(overdue.then(|| service.key.clone()));
-            self.objects.push(Object::Service(service));
-        }
-        self.objects.extend(slice.map(Object::Slice));
-        self.objects.extend(export.map(Object::Export));
-        self.objects.extend(import.map(Object::Import));
-        self.objects.extend(gateway.map(Object::Gateway));
-        self.objects.extend(route.map(Object::Route));
-        self.objects.extend(namespace.map(Object::Namespace));
-        self.health.extend(health);
-        self.waits.extend(waits);
-        self.objects.extend(directive.zip(key).map(|(directive, key)| Object::Directive(key, directive)));
+    fn add(&mut self, mut line: SnapshotLine) {
+        self.hostnames.extend(std::mem::take(&mut line.hostnames));
+        self.health.append(&mut line.health);
+        self.waits.append(&mut line.waits);
+        self.overdue.extend(line.service.as_ref().filter(|_| line.overdue).map(|service| service.key.clone()));
+        self.objects.extend(line.into_object());
     }
 }
 

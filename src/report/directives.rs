@@ -48,6 +48,9 @@ pub struct ClusterDirectives {
     pub directives: Vec<NamedDirective>,
     /// True if DNS answers already reflect all of these directives.
     pub is_applied: bool,
+    /// Voters whose ballots do not confirm these directives. It is empty without peers, because all instances then read the
+    /// API server that has stored them.
+    pub lagging_voters: Vec<String>,
 }
 
 /// Service or host name that a directive concerns.
@@ -159,10 +162,22 @@ impl ClusterDirectives {
                 .filter(|_| state.control.index().is_synced(id))
                 .map(|service| service_target(state, id, &service)),
             directives: directives.collect(),
+            lagging_voters: lagging_voters(state, id),
             // A directive for a whole cluster can change more services than are compiled at once.
             is_applied: state.control.pending_work().is_none() && !state.control.directives().is_due(now),
         }
     }
+}
+
+/// Returns the voters that may not have applied the directives of `cluster`. With `weight: 0`, a dead one is excused.
+fn lagging_voters(state: &Inspector<'_>, cluster: ClusterId) -> Vec<String> {
+    let (config, digest) = (state.control.config(), state.control.directives().digest(cluster));
+    let Some(health) = state.control.health().filter(|_| config.has_peers()) else { return Vec::new() };
+    let has_weight = |name| config.find_cluster(name).is_some_and(|(_, voter)| voter.weight > 0);
+    let voters = health.voters();
+    let awaited =
+        voters.iter().filter(|voter| voter.ballots > 0 || has_weight(&voter.cluster)).map(|voter| &voter.cluster);
+    strings(awaited.filter(|voter| !health.confirms_directives(voter, &config.cluster(cluster).name, digest)))
 }
 
 fn service_target(state: &Inspector<'_>, cluster: ClusterId, key: &FederatedKey) -> ServiceTarget {

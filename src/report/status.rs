@@ -75,6 +75,9 @@ pub struct ListenerStatus {
 pub struct ClusterStatus {
     pub name: String,
     pub state: SyncState,
+    /// Address of the peer from which the cluster is read. `problems` says why a link is down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer: Option<String>,
     /// Write time (RFC 3339) of the disk snapshot that the data comes from. `None`: the data is from the API server.
     pub snapshot_time: Option<String>,
     /// Time since the last watch event or bookmark. `None`: no contact since this process started.
@@ -284,6 +287,7 @@ impl ClusterStatus {
                 (None, true) => SyncState::Synced,
                 (None, false) => SyncState::NotSynced,
             },
+            peer: cluster.source.peer().map(|link| link.address.clone()),
             snapshot_time: from_snapshot.map(|written| written.to_string()),
             contact_age_seconds: state.seconds_since(state.source(id).last_contact()),
             failed: has_failed,
@@ -330,6 +334,7 @@ impl ClusterStatus {
             (SyncState::NotSynced, _) => "not synced".to_owned(),
         };
         for (_, flag) in [
+            (self.peer.is_some(), ", peer"),
             (self.failed, ", failed"),
             (self.absent, ", its names are NXDOMAIN"),
             (self.unresponsive, ", unresponsive"),

@@ -23,7 +23,8 @@ pub fn locate(name: &str, source: &ClusterSource) -> Result<Access, AccessError>
         ClusterSource::InCluster => Ok(Access::InCluster),
         ClusterSource::Registered(Some(credentials)) => Ok(Access::Registered(credentials.kubeconfig().to_owned())),
         ClusterSource::Registered(None) => Err(AccessError::SecretNotRead { cluster: name.to_owned() }),
-        ClusterSource::Manifests { .. } | ClusterSource::Addresses { .. } => {
+        ClusterSource::Peer(_) => Err(AccessError::BehindPeer { cluster: name.to_owned() }),
+        ClusterSource::Manifests { .. } | ClusterSource::Addresses { .. } | ClusterSource::Reader => {
             Err(AccessError::NoApi { cluster: name.to_owned() })
         }
     }

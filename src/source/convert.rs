@@ -1,11 +1,13 @@
 //! Conversion of Kubernetes objects into the model's objects.
 //!
-//! All sources call [`from_json`] or [`from_protobuf`]. Each kind has one file with its raw type and the function that
-//! validates it. `fields`, `load_balancers` and `hosts` have the parts that several kinds share. `controllers` reads the
+//! All sources call [`from_json`], [`from_protobuf`] or [`from_reduced`].
+//!
+//! Each kind has one file with its raw type and the function that validates it.
+//! `fields`, `load_balancers` and `hosts` have the parts that several kinds share. `controllers` reads the
 //! annotations of cloud providers and ingress controllers.
 
 use prost::Message;
-use signpost_core::index::{Object, ObjectKey, ObjectKind};
+use signpost_core::index::{Object, ObjectKey, ObjectKind, Update};
 use signpost_core::model::Reason;
 use signpost_core::settings::ClusterConfig;
 use signpost_kube::EncodedObject;
@@ -14,6 +16,7 @@ use self::conversion::{Conversion, Unconverted};
 pub use self::gateways::MAX_LISTENERS;
 pub use self::hosts::{MAX_BACKENDS, MAX_HOSTS};
 pub use self::load_balancers::{MAX_HOSTNAMES, MAX_INGRESS};
+pub use self::reduced::{from_reduced, is_valid_key};
 pub use self::routes::MAX_PARENTS;
 pub use self::services::MAX_CLUSTER_IPS;
 pub use self::slices::{MAX_ADDRESSES, MAX_ENDPOINTS};
@@ -34,6 +37,7 @@ mod loads;
 mod matches;
 mod mcs;
 mod namespaces;
+mod reduced;
 mod routes;
 mod services;
 mod slices;
@@ -58,6 +62,15 @@ pub enum Converted {
 }
 
 impl Converted {
+    /// Returns the update for a changed object; `None` if it is invalid, so that its last valid version stays in use.
+    pub fn into_update(self, kind: ObjectKind) -> Option<Update> {
+        match self {
+            Converted::Object { object, .. } => Some(Update::Apply(object)),
+            Converted::NotExported(key, _) | Converted::Ignored(key) => Some(Update::Delete(kind, key)),
+            Converted::Malformed { .. } => None,
+        }
+    }
+
     /// Returns namespace and name of the object, if they are known.
     pub fn key(&self) -> Option<ObjectKey> {
         match self {
@@ -131,6 +144,14 @@ fn undecodable(key: Option<ObjectKey>, problem: Reason, cluster: &ClusterConfig)
     }
 }
 
+/// Reports whether the cluster's `namespaces` exclude an object.
+fn is_in_other_namespace(kind: ObjectKind, namespace: &str, cluster: &ClusterConfig) -> bool {
+    // These kinds describe the cluster or its clients. They export nothing, so they count in all namespaces.
+    let is_exempt =
+        kind.is_vote() || matches!(kind, ObjectKind::ServiceImport | ObjectKind::Directive | ObjectKind::AcmeUpdates);
+    kind.is_namespaced() && !is_exempt && !cluster.namespaces.allows(namespace)
+}
+
 impl Conversion<'_> {
     /// Converts `raw` with the kind-specific function `convert`, unless its namespace is excluded or it is being deleted.
     fn run<R: RawKind>(
@@ -139,11 +160,7 @@ impl Conversion<'_> {
         convert: impl FnOnce(&R, &mut Self) -> Result<Object, Unconverted>,
     ) -> Converted {
         let metadata = raw.metadata();
-        // These kinds describe the cluster or its clients. They export nothing, so they count in all namespaces.
-        let exports = self.kind.is_namespaced()
-            && !self.kind.is_vote()
-            && !matches!(self.kind, ObjectKind::ServiceImport | ObjectKind::Directive | ObjectKind::AcmeUpdates);
-        if exports && !self.cluster.namespaces.allows(&metadata.namespace) {
+        if is_in_other_namespace(self.kind, &metadata.namespace, self.cluster) {
             return Converted::NotExported(metadata.key(), Reason::OtherNamespace);
         }
         if metadata.is_being_deleted() {

@@ -24,13 +24,14 @@ use signpost_kube::{AccessError, ApiClient, Identities};
 
 use super::conditions::Conditions;
 use super::manifests::{self, DirectoryContents, LocatedProblem};
-use super::{Feed, kube};
+use super::{Feed, kube, peer};
 
 /// Data source of a cluster (API server or manifests), ready to start. A reload prepares all before it stops old ones.
 pub enum PreparedSource {
     Manifests(PathBuf),
     Kube(Box<ApiClient>),
-    /// Cluster with `addresses`, or registered cluster whose Secret has not been read yet.
+    Peer(Box<peer::PeerClient>),
+    /// Cluster without objects, or registered cluster whose Secret has not been read yet.
     Idle,
 }
 
@@ -39,7 +40,11 @@ impl PreparedSource {
     pub async fn new(cluster: &ClusterConfig) -> Result<PreparedSource, AccessError> {
         Ok(match &cluster.source {
             ClusterSource::Manifests { directory } => PreparedSource::Manifests(directory.clone()),
-            ClusterSource::Addresses { .. } | ClusterSource::Registered(None) => PreparedSource::Idle,
+            ClusterSource::Peer(_) if !cluster.is_watched() => PreparedSource::Idle,
+            ClusterSource::Peer(link) => PreparedSource::Peer(Box::new(peer::PeerClient::new(&cluster.name, link)?)),
+            ClusterSource::Addresses { .. } | ClusterSource::Reader | ClusterSource::Registered(None) => {
+                PreparedSource::Idle
+            }
             ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(Some(_)) => {
                 PreparedSource::Kube(Box::new(kube::prepare(cluster).await?))
             }
@@ -49,7 +54,7 @@ impl PreparedSource {
     /// Reports whether the source should run on a single-threaded runtime, where it receives large API responses faster.
     pub fn prefers_single_thread(&self) -> bool {
         match self {
-            PreparedSource::Kube(_) => true,
+            PreparedSource::Kube(_) | PreparedSource::Peer(_) => true,
             PreparedSource::Manifests(_) | PreparedSource::Idle => false,
         }
     }
@@ -62,6 +67,7 @@ impl PreparedSource {
                 Box::pin(manifests::run(directory, feed, last_good))
             }
             PreparedSource::Kube(source) => Box::pin(kube::run(*source, feed, retained.identities.clone())),
+            PreparedSource::Peer(client) => Box::pin(peer::run(*client, feed)),
             PreparedSource::Idle => Box::pin(feed.stop.cancelled_owned()),
         }
     }
@@ -102,8 +108,11 @@ pub fn read_once(cluster: &ClusterConfig, limits: &Limits) -> Option<SourceConte
             let (origin, problems) = (directory.display().to_string(), problems.into_iter().map(describe).collect());
             Some(SourceContents { origin, objects, conditions, problems, more_problems })
         }
-        ClusterSource::Addresses { .. } => Some(SourceContents::default()),
-        ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => None,
+        ClusterSource::Addresses { .. } | ClusterSource::Reader => Some(SourceContents::default()),
+        ClusterSource::Kubeconfig { .. }
+        | ClusterSource::InCluster
+        | ClusterSource::Registered(_)
+        | ClusterSource::Peer(_) => None,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Sources of cluster data: Kubernetes API servers and manifest directories. Both send the same [`Update`]s,
+//! Sources of cluster data: Kubernetes API servers, peers and manifest directories. All send the same [`Update`]s,
 //! so that the rest of Signpost does not depend on Kubernetes' formats.
 //!
 //! | module | content |
@@ -8,9 +8,11 @@
 //! | [`convert`] | raw types of all kinds, and their conversion into the model |
 //! | [`problem`] | faults of the values in objects, with their messages |
 //! | [`conditions`] | current problems of a source and its objects |
+//! | `lists` | incomplete lists of API servers and peers, and the log of their invalid objects |
 //! | [`manifests`] | source that reads a directory and follows its changes |
 //! | [`access`] | clients for the API servers that the configuration names |
 //! | [`kube`] | source that lists and watches an API server |
+//! | [`peer`] | source that reads the reduced copy of a cluster from the instances in that cluster |
 //! | [`places`] | regions and zones of clusters, found on their nodes |
 //! | [`directive`] | format of operators' directives |
 //! | [`secrets`] | clusters that are registered by Secrets |
@@ -31,7 +33,9 @@ pub mod convert;
 pub mod directive;
 pub mod dispatch;
 pub mod kube;
+mod lists;
 pub mod manifests;
+pub mod peer;
 pub mod places;
 pub mod problem;
 pub mod raw;

@@ -1,7 +1,7 @@
 //! Status of one cluster's source: counters for the metrics, and the point up to which its API server's data
 //! is known.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -39,6 +39,20 @@ pub struct SourceStatus {
     restored: Mutex<Option<SyncPoint>>,
     /// Ends of the credentials for the API server, the earliest first.
     expiries: Mutex<Vec<Expiry>>,
+    progress: Mutex<[KindProgress; ObjectKind::ALL.len()]>,
+    /// Number of Services that the cluster's peer reports as ready, because most of them became unready at once.
+    pub held_by_peer: AtomicUsize,
+}
+
+/// Progress of reading one kind from an API server. It is only recorded for the cluster that is served to peers.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct KindProgress {
+    /// Number of complete lists that the current source has queued.
+    pub lists: u64,
+    /// Highest resourceVersion since the last list. It is set before the update is queued, so no object is newer.
+    pub newest_version: u64,
+    /// Reason why the last request has failed.
+    pub error: Option<ErrorReason>,
 }
 
 impl SourceStatus {
@@ -60,6 +74,8 @@ impl SourceStatus {
             sync_point: Mutex::default(),
             restored: Mutex::default(),
             expiries: Mutex::default(),
+            progress: Mutex::default(),
+            held_by_peer: AtomicUsize::new(0),
         }
     }
 
@@ -97,6 +113,11 @@ impl SourceStatus {
         self.sync_point.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the progress of each kind, in the order of [`ObjectKind::ALL`].
+    pub fn progress(&self) -> MutexGuard<'_, [KindProgress; ObjectKind::ALL.len()]> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Returns the current problems. Hold the lock only for a short time.
     pub fn conditions(&self) -> MutexGuard<'_, Conditions> {
         self.conditions.lock().unwrap_or_else(PoisonError::into_inner)
@@ -107,6 +128,7 @@ impl SourceStatus {
     pub fn start_source(&self) {
         *self.conditions() = Conditions::default();
         self.expiries().clear();
+        *self.progress() = Default::default();
         for kind in ObjectKind::ALL {
             self.set_missing(kind, false);
             self.set_unreadable(kind, false);
@@ -126,6 +148,11 @@ impl SourceStatus {
     /// answers are outdated.
     pub fn set_unreadable(&self, kind: ObjectKind, is_unreadable: bool) {
         self.unreadable[kind as usize].store(is_unreadable, Ordering::Relaxed);
+    }
+
+    /// Reports whether a required kind cannot be read.
+    pub fn is_unreadable(&self) -> bool {
+        self.unreadable.iter().any(|kind| kind.load(Ordering::Relaxed))
     }
 
     /// Returns the cluster's UID and latest resourceVersions, to be saved in the snapshot.
@@ -198,7 +225,7 @@ impl SourceStatus {
     pub fn observe(self: &Arc<Self>, api: ApiClient) -> ApiConnection {
         let status = Arc::clone(self);
         ApiConnection::new(Arc::new(api), move |activity| match activity {
-            ReflectorActivity::Contact if status.unreadable.iter().any(|kind| kind.load(Ordering::Relaxed)) => {}
+            ReflectorActivity::Contact if status.is_unreadable() => {}
             ReflectorActivity::Contact => status.record_contact(status.now()),
             ReflectorActivity::ListCompleted => status.count_list(),
             ReflectorActivity::Relist => status.count_relist(),

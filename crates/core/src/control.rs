@@ -139,6 +139,10 @@ impl Control {
         match event {
             Event::ClusterUpdate(cluster, update) => self.apply_update(cluster, update),
             Event::Contact(cluster, last) => self.check_responsiveness(cluster, last),
+            Event::HeldReadiness(cluster, count) => {
+                self.clusters[cluster.index()].held_by_peer = count;
+                self.check_held_readiness(cluster);
+            }
             Event::Restored(cluster, snapshot) => self.restore(cluster, snapshot),
             Event::ProbeResults(updates) => self.update_health(|health| {
                 updates.iter().for_each(|update| health.apply_probe_update(update, now));
@@ -174,6 +178,11 @@ impl Control {
     pub(crate) fn restore_health(&mut self, cluster: ClusterId, saved: Vec<SavedHealth>) {
         let name = self.cluster_name(cluster).clone();
         self.update_health(|health| health.restore(&name, saved));
+    }
+
+    /// Returns the objects whose copies for peers may be outdated, see [`Index::take_changed_objects`].
+    pub fn take_changed_objects(&mut self, cluster: ClusterId) -> Option<Vec<(ObjectKind, ObjectKey)>> {
+        self.index.take_changed_objects(cluster)
     }
 
     /// Returns the time at which the next [`Event::Timeout`] is due.
@@ -214,7 +223,13 @@ impl Control {
         if has_other_ballots && waits.is_enabled() {
             waits.set_ballots(health.waits_of_others(), self.now);
         }
-        let ballot = ballot.map(|ballot| Ballot { waits: waits.for_ballot(self.now).map(Into::into), ..ballot });
+        let ballot = ballot.map(|ballot| {
+            let digest =
+                |(id, own): (_, &ClusterConfig)| Some((own.name.clone(), self.overrides.directives.digest(id)?));
+            let digests = self.publisher.config().clusters_with_ids().filter_map(digest);
+            let directives = self.compilation.pending_work().is_none().then(|| digests.collect());
+            Ballot { waits: waits.for_ballot(self.now).map(Into::into), directives, ..ballot }
+        });
         self.actions.extend(commands.into_iter().map(Action::Probe).chain(ballot.map(Action::WriteBallot)));
         let unsaved = unsaved_clusters.iter().filter_map(|name| self.publisher.config().find_cluster(name));
         self.actions.extend(unsaved.map(|(id, _)| Action::SaveSnapshot(id)));
@@ -489,6 +504,7 @@ impl Control {
     fn apply_directive(&mut self, cluster: ClusterId, update: Update) {
         let wall_clock = self.clock();
         let changes = self.overrides.directives.apply(cluster, update, self.now, wall_clock);
+        self.update_health(HealthMonitor::hurry_ballot);
         if changes.exceeded_limit {
             self.warn_of_limit(cluster, LimitExceeded::Objects(ObjectKind::Directive));
         }
@@ -624,9 +640,13 @@ impl Control {
         self.notify(ChangeKind::Cluster, cluster, None, change);
     }
 
+    fn held_readiness(&self, cluster: ClusterId) -> usize {
+        self.index.held_readiness(cluster).max(self.cluster(cluster).held_by_peer)
+    }
+
     /// Updates the flag that ranks a cluster last in answers because most of its services became unready at once.
     fn check_held_readiness(&mut self, cluster: ClusterId) {
-        let held = self.index.held_readiness(cluster);
+        let held = self.held_readiness(cluster);
         let is_unready = held > 0;
         if std::mem::replace(&mut self.clusters[cluster.index()].is_mass_unready, is_unready) == is_unready {
             return;
@@ -893,7 +913,8 @@ impl Control {
         }
         state.is_late_registration &= cluster.is_registered();
         state.is_synced = index.is_synced(id);
-        state.is_mass_unready = index.held_readiness(id) > 0;
+        state.held_by_peer = cluster.source.peer().map_or(0, |_| state.held_by_peer);
+        state.is_mass_unready = index.held_readiness(id) > 0 || state.held_by_peer > 0;
         let kinds = cluster.kinds();
         state.restored_kinds.retain(|kind| state.is_synced && kinds.contains(kind));
         state
@@ -1042,7 +1063,7 @@ impl Control {
         ));
         let held = self.index.held_deletions().into_iter().filter(|held| held.cluster == cluster);
         reasons.extend(held.map(|held| Reason::HeldDeletions { count: held.count, kinds: held.kind.plural() }));
-        reasons.extend(if_any(self.index.held_readiness(cluster), Reason::MassUnready));
+        reasons.extend(if_any(self.held_readiness(cluster), Reason::MassUnready));
         reasons
     }
 

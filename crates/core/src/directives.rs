@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use siphasher::sip::SipHasher;
 
 use crate::index::{Object, ObjectKey, Update};
 use crate::load::{LoadSubject, Shedding};
@@ -345,6 +346,13 @@ impl DirectiveTracker {
     /// Returns the directives of one cluster.
     pub fn directives(&self, cluster: ClusterId) -> impl Iterator<Item = (&ObjectKey, &Directive)> {
         self.scheduled.get(&cluster).into_iter().flatten().map(|(key, scheduled)| (key, &scheduled.directive))
+    }
+
+    /// Returns a hash of a cluster's directives that is equal in all instances; `None` if it has no directives.
+    pub fn digest(&self, cluster: ClusterId) -> Option<u32> {
+        let all = self.directives(cluster).map(|(key, own)| (key, &own.service, own.action, own.from, own.until));
+        let all = Some(Vec::from_iter(all)).filter(|all| !all.is_empty())?;
+        Some(SipHasher::new().hash(&postcard::to_allocvec(&all).expect("directives can be encoded")) as u32)
     }
 
     /// Returns all directives with their phases, sorted by cluster and name.

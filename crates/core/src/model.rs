@@ -17,7 +17,8 @@ pub use self::label::{
 };
 pub use self::note::{Category, Note, Reason};
 pub use self::objects::{
-    AnnotationOverrides, Endpoint, EndpointSlice, LoadReport, MinReady, Service, ServiceExport, ServiceImport,
+    AnnotationOverrides, Endpoint, EndpointSlice, LoadReport, MinReady, Readiness, ReportedReadiness, Service,
+    ServiceExport, ServiceImport,
 };
 use self::probe_spec::ProbeSpec;
 pub use self::routes::{

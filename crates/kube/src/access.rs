@@ -42,6 +42,10 @@ pub enum AccessError {
     SecretNotRead { cluster: String },
     #[error("cluster {cluster} has no API server")]
     NoApi { cluster: String },
+    #[error("cluster {cluster} is read from its peer, so the configuration has no credentials for its API server")]
+    BehindPeer { cluster: String },
+    #[error("cluster {cluster} is read from its peer, so this instance needs `peering.key`")]
+    NoPeerKey { cluster: String },
 }
 
 /// Configuration for an HTTP client.

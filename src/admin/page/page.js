@@ -407,7 +407,10 @@ function clusterCells(cluster) {
             cluster.name,
         ),
         states,
-        el('span.short', {}, cluster.contactAgeSeconds === null ? 'never' : `${age(cluster.contactAgeSeconds)} ago`),
+        [
+            el('span.short', {}, cluster.contactAgeSeconds === null ? 'never' : `${age(cluster.contactAgeSeconds)} ago`),
+            cluster.peer ? el('small', {}, `peer ${cluster.peer}`) : null,
+        ],
         [cluster.region ?? 'unknown', cluster.availabilityZones.length ? el('small', {}, cluster.availabilityZones.join(', ')) : null],
         [
             count(cluster.services),
@@ -1069,7 +1072,8 @@ function explanationNodes(explanation, summary) {
     for (const { cluster, reason } of explanation.unexported ?? []) nodes.push(el('p', {}, badge('notExported'), ` ${cluster}: ${reason}`));
     for (const omission of explanation.omissions ?? []) nodes.push(el('p', {}, badge('withheld', 'omitted'), ` ${omission}`));
     for (const note of explanation.notes ?? []) nodes.push(el('p.note', {}, note));
-    for (const { cluster, contactAgeSeconds, unresponsive, snapshotTime } of service?.contacts ?? []) {
+    for (const { cluster, contactAgeSeconds, unresponsive, snapshotTime, linkProblem } of service?.contacts ?? []) {
+        if (linkProblem) nodes.push(el('p.note', {}, `${cluster}: cannot read its peer: ${linkProblem}`));
         if (snapshotTime) nodes.push(el('p', {}, badge('fromSnapshot'), ` ${cluster}: data of `, time(snapshotTime)));
         else if (unresponsive) nodes.push(el('p', {}, badge('unresponsive'), ` ${cluster}: last contact ${age(contactAgeSeconds)} ago`));
     }

@@ -16,7 +16,9 @@ use crate::daemon::snapshot_writer::DirtyClusters;
 use crate::history::History;
 use crate::mailbox::Mailbox;
 use crate::metrics::Histogram;
+use crate::peering::ClusterCopy;
 use crate::report::changes::ChangeLog;
+use crate::source::peer::link_problem;
 use crate::source::status::{ErrorReason, SourceStatus};
 
 /// Maximum time that a metrics scrape waits for the task that updates the record table, which a reload can keep busy.
@@ -33,6 +35,7 @@ pub struct DriverStatus {
     /// Services whose DNSEndpoint objects `signpost publish` has to compare.
     pub changed_services: Arc<Mailbox<ChangedServices>>,
     pub acme_updates: Arc<StoredUpdates>,
+    pub cluster_copy: Arc<ClusterCopy>,
     /// Histogram of the time from taking a cluster's update from the queue until all answers reflect it.
     pub update_durations: Arc<Histogram>,
     queued_updates: AtomicUsize,
@@ -53,6 +56,7 @@ struct Published {
 pub(super) struct PublishedCluster {
     pub name: Label,
     pub is_synced: bool,
+    pub is_peer: bool,
     pub source: Arc<SourceStatus>,
 }
 
@@ -83,6 +87,10 @@ impl DriverStatus {
         let help = "Cluster updates that wait for processing.";
         scrape.gauge("signpost_update_queue_length", help, &[], self.queued_updates.load(Relaxed));
         clusters.iter().for_each(|cluster| write_source_metrics(cluster.name.as_str(), &cluster.source, &mut scrape));
+        for PublishedCluster { name, source, .. } in clusters.iter().filter(|cluster| cluster.is_peer) {
+            let help = "1 while this instance receives the stream of a cluster's peer.";
+            scrape.gauge("signpost_peer_link_up", help, &[("cluster", name.as_str())], link_problem(source).is_none());
+        }
         scrape
     }
 

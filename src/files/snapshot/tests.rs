@@ -102,9 +102,9 @@ fn write(directory: &Path) -> ClusterSnapshot {
     let mut draft = SnapshotDraft::begin(directory, &header).unwrap();
     let (services, export, import, name, directive) = sample_objects();
     let mut lines = Vec::new();
-    write_export(&mut lines, export.clone());
-    write_import(&mut lines, import.clone());
-    write_directive(&mut lines, name.clone(), directive.clone());
+    write_object(&mut lines, Object::Export(export.clone()));
+    write_object(&mut lines, Object::Import(import.clone()));
+    write_object(&mut lines, Object::Directive(name.clone(), directive.clone()));
     let waits = vec![SavedWait { name: Some(key("n/full").into()), ends: Some(header.written) }];
     write_waits(&mut lines, waits.clone());
     draft.append(&lines).unwrap();
@@ -303,7 +303,7 @@ status:
                     ServiceObjects { service: Some(service), slices_overdue: false, slices: vec![] },
                 );
             }
-            other => write_host_object(&mut lines, other),
+            other => write_object(&mut lines, other),
         }
     }
     let directory = tempfile::tempdir().unwrap();

@@ -38,6 +38,9 @@ pub struct ClusterContact {
     pub contact_age_seconds: Option<f64>,
     /// True if the API server has sent nothing for 60 s. The cluster then comes last among equally preferred ones.
     pub unresponsive: bool,
+    /// Reason why the link to the cluster's peer is down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link_problem: Option<String>,
     /// Write time (RFC 3339) of the disk snapshot that the data comes from. `None`: the data is from the API server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_time: Option<String>,
@@ -120,6 +123,7 @@ impl ServiceDetails {
             cluster: cluster.name.to_string(),
             contact_age_seconds: state.seconds_since(state.source(id).last_contact()),
             unresponsive: control.cluster(id).is_unresponsive,
+            link_problem: crate::source::peer::link_problem(state.source(id)),
             snapshot_time: control.cluster(id).snapshot_time().map(|written| written.to_string()),
             // Only named ports can be unready on their own, because an unnamed port is the only one.
             unready_ports: strings(unready_ports(id).flat_map(|port| &port.name)),

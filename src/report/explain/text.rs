@@ -165,10 +165,14 @@ impl fmt::Display for CandidateOrigin {
 
 impl fmt::Display for ClusterContact {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ClusterContact { cluster, contact_age_seconds, unresponsive, snapshot_time, unready_ports } = self;
+        let ClusterContact { cluster, contact_age_seconds, unresponsive, link_problem, snapshot_time, unready_ports } =
+            self;
         write!(f, "{cluster}: {}", ago(*contact_age_seconds))?;
         if let Some(time) = snapshot_time {
             write!(f, "; data from the snapshot of {time}")?;
+        }
+        if let Some(problem) = link_problem {
+            write!(f, "; cannot read its peer: {problem}")?;
         }
         if !unready_ports.is_empty() {
             write!(f, "; no ready endpoint for port {}", unready_ports.join(", "))?;

@@ -90,6 +90,7 @@ fn the_status_shows_current_problems_only() {
 fn the_table_shows_clusters_and_problems() {
     assert_eq!([0.4, 59.0, 60.0, 7_199.0, 100_000.0].map(age), ["0 s", "59 s", "1 min", "1 h", "1 d"]);
     let cluster = |name: &str, state, snapshot: Option<&str>| ClusterStatus {
+        peer: None,
         name: name.to_owned(),
         state,
         snapshot_time: snapshot.map(str::to_owned),

@@ -16,7 +16,7 @@ pub(super) const INGRESS_CLASS: &str = "kubernetes.io/ingress.class";
 /// Port name of an Ingress backend that stands for an action of the AWS Load Balancer Controller instead of a Service.
 pub(super) const ALB_ACTION_PORT: &str = "use-annotation";
 /// Maximum number of listeners of an AWS Application Load Balancer.
-const MAX_ALB_PORTS: usize = 50;
+pub(super) const MAX_ALB_PORTS: usize = 50;
 
 /// Annotations that request an internal load balancer, with the value that does so. `None`: any value except `false`.
 const INTERNAL: [(&str, Option<&str>); 18] = [

@@ -23,7 +23,7 @@ use crate::source::raw::{RawMeta, RawObject};
 /// Maximum number of listeners of a Gateway or ListenerSet, as in the Gateway API.
 pub const MAX_LISTENERS: usize = 64;
 /// Maximum length of `spec.addresses`, as in the Gateway API.
-const MAX_REQUESTED_ADDRESSES: usize = 16;
+pub(super) const MAX_REQUESTED_ADDRESSES: usize = 16;
 
 /// Gateway or ListenerSet.
 type RawGateway = RawObject<GatewaySpec, GatewayStatus>;

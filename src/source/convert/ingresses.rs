@@ -21,7 +21,7 @@ use crate::source::raw::{RawMeta, RawObject};
 const RULES: &str = "spec.rules";
 /// Maximum number of backends of an Ingress, summed over its host names. A rule that would exceed the limit keeps only its
 /// first backend. The limit bounds CPU time, because the whole Ingress is decoded once per host name.
-const MAX_TOTAL_BACKENDS: usize = 1024;
+pub(super) const MAX_TOTAL_BACKENDS: usize = 1024;
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

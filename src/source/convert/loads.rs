@@ -15,7 +15,7 @@ use crate::source::problem::Fault;
 use crate::source::raw::RawObject;
 
 /// Permitted values of `validForSeconds`, the time for which a reported load stays valid.
-const VALIDITY_SECONDS: RangeInclusive<i64> = 5..=3_600;
+pub(super) const VALIDITY_SECONDS: RangeInclusive<i64> = 5..=3_600;
 /// Default of `validForSeconds`, the time for which a reported load stays valid.
 const DEFAULT_VALIDITY_SECONDS: i64 = 60;
 

@@ -1,7 +1,6 @@
 //! Entries of `matches` in the rules of HTTPRoutes and GRPCRoutes.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
-
+use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use signpost_core::model::probe_spec::{is_grpc_route, is_path};
 use signpost_core::model::{RouteBranch, sorted_unique};
@@ -48,9 +47,10 @@ impl RouteMatch {
             MethodMatch::Http(method) => (true, None, Some(method)),
             MethodMatch::Grpc { r#type, service, method } => (is_exact(r#type), service.as_ref(), method.as_ref()),
         });
-        let mut hasher = DefaultHasher::new();
-        (path, sorted_unique(headers), sorted_unique(parameters), method).hash(&mut hasher);
-        (hasher.finish() as u32).max(RouteBranch::MATCH_ALL + 1)
+        // Snapshots and peers carry the hash, so it must not depend on the build.
+        let text = serde_json::json!((path, sorted_unique(headers), sorted_unique(parameters), method)).to_string();
+        let hash = *digest(&SHA256, text.as_bytes()).as_ref().first_chunk().expect("a digest has 32 octets");
+        u32::from_be_bytes(hash).max(RouteBranch::MATCH_ALL + 1)
     }
 
     /// Returns a path or a gRPC service with which a probe meets the conditions.

@@ -12,12 +12,12 @@ use crate::source::problem::Fault;
 use crate::source::raw::RawObject;
 
 /// Maximum number of labels of a Namespace. One with more labels counts as unknown, so that it may match any selector.
-const MAX_LABELS: usize = 128;
+pub(super) const MAX_LABELS: usize = 128;
 /// Maximum length of a label's key (prefix, slash and name) and of its value, as in Kubernetes.
 const MAX_KEY_LENGTH: usize = 253 + 1 + 63;
 const MAX_VALUE_LENGTH: usize = 63;
 /// Maximum number of terms of a selector, and of values of one term. Ignoring a term can only admit more namespaces.
-const MAX_TERMS: usize = 8;
+pub(super) const MAX_TERMS: usize = 8;
 const MAX_VALUES: usize = 256;
 
 /// `allowedRoutes.namespaces` of a listener, or `allowedListeners.namespaces` of a Gateway.
@@ -52,7 +52,7 @@ pub(super) fn namespace(raw: &RawObject, conversion: &mut Conversion<'_>) -> Res
     Ok(Object::Namespace(Namespace { name, labels: labels.map(|(key, value)| (key.clone(), value.clone())).collect() }))
 }
 
-fn is_within_limits(key: &str, values: &[String]) -> bool {
+pub(super) fn is_within_limits(key: &str, values: &[String]) -> bool {
     key.len() <= MAX_KEY_LENGTH
         && values.len() <= MAX_VALUES
         && values.iter().all(|value| value.len() <= MAX_VALUE_LENGTH)

@@ -24,9 +24,9 @@ use crate::source::raw::{RawMeta, RawObject};
 /// Maximum number of a route's `parentRefs`, as in the Gateway API.
 pub const MAX_PARENTS: usize = 32;
 /// Maximum number of a route's `matches` that are compared with those of others, as in the Gateway API.
-const MAX_MATCHES: usize = 128;
+pub(super) const MAX_MATCHES: usize = 128;
 /// Maximum number of characters of a condition's reason. Reasons are single words such as `NoMatchingParent`.
-const MAX_REASON_LENGTH: usize = 64;
+pub(super) const MAX_REASON_LENGTH: usize = 64;
 
 /// API group that applies if a `parentRefs` entry or a route kind in `allowedRoutes` has no `group`.
 pub(super) const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";

@@ -10,7 +10,6 @@ use signpost_core::model::{
     AnnotationOverrides, ClusterAddress, Exposure, GatewayAddresses, MAX_PORTS, MinReady, Port, Reason, Service,
     ServiceBinding,
 };
-use signpost_core::settings::ExportRule;
 use signpost_core::table::missing_export;
 
 use super::conversion::{Conversion, Unconverted};
@@ -86,12 +85,8 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
     let (RawService { metadata, spec, status }, Conversion { cluster, json, omitted, .. }) = (raw, conversion);
     let exposure = exposure_of_type(&spec.r#type, cluster.hosts)?;
     let is_external_name = spec.r#type == "ExternalName";
-    let exported = match cluster.export {
-        ExportRule::LoadBalancer => exposure == Exposure::LoadBalancer,
-        ExportRule::Annotated => metadata.annotation("export").is_some_and(|export| export.value == "true"),
-        ExportRule::ServiceExport | ExportRule::Nothing => false,
-        ExportRule::All => true,
-    };
+    let has_export_annotation = metadata.annotation("export").is_some_and(|export| export.value == "true");
+    let exported = cluster.export.selects(exposure == Exposure::LoadBalancer, has_export_annotation);
     // If ServiceExports decide about exports, every Service is converted: its ServiceExport may arrive before or after
     // it. In the same way, a route may name any Service as its backend.
     if !exported && !cluster.uses_service_exports() && !cluster.hosts {
@@ -145,6 +140,8 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
         ports,
         has_selector: !spec.selector.is_empty(),
         exported,
+        has_export_annotation,
+        readiness: None,
         sticky: spec.session_affinity == "ClientIP",
         overrides,
         probe: probe.map(Arc::new),

@@ -5,11 +5,14 @@
 //! ```
 //!
 //! `signpost.dev/waits` lists the clusters that wait to return: `[{"cluster":"berlin","name":"shop/cart","seconds":540}]`.
+//! `signpost.dev/directives` has a hash of the applied directives of each cluster that has any: `{"berlin":81652731}`.
 //!
 //! Unknown keys are ignored, so that later versions can add some.
 
+use std::collections::BTreeMap;
+
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 use signpost_core::index::Object;
 use signpost_core::model::health::{Ballot, BallotPart, ListedWait};
 use signpost_core::model::latency::LatencyReport;
@@ -22,26 +25,35 @@ use crate::source::raw::{RawMeta, RawObject};
 pub const CLUSTER_ANNOTATION: &str = "signpost.dev/cluster";
 
 /// Returns the annotations of the Lease for a ballot in `cluster`.
-pub fn ballot_annotations(ballot: &Ballot, cluster: &Label) -> Value {
-    json!({
-        CLUSTER_ANNOTATION: cluster.as_str(),
-        "signpost.dev/ballot": json!(&*ballot.parts).to_string(),
-        "signpost.dev/latency": json!(&*ballot.latency).to_string(),
-        "signpost.dev/waits": json!(ballot.waits.as_deref()).to_string(),
-    })
+pub fn ballot_annotations(ballot: &Ballot, cluster: &Label) -> BTreeMap<String, String> {
+    let values = [
+        ("ballot", json!(&*ballot.parts)),
+        ("latency", json!(&*ballot.latency)),
+        ("waits", json!(ballot.waits.as_deref())),
+        ("directives", json!(ballot.directives)),
+    ];
+    let values = values.map(|(name, value)| (format!("signpost.dev/{name}"), value.to_string()));
+    values.into_iter().chain([(CLUSTER_ANNOTATION.to_owned(), cluster.to_string())]).collect()
 }
 
 /// Converts the Lease of an instance. Its timestamps are ignored, because they come from another machine's clock.
 pub(super) fn ballot(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
     let mut parts: Vec<BallotPart> = decode(&raw.metadata, "ballot")?;
     parts.sort_by(|one, other| one.key().cmp(&other.key()));
-    // Invalid times and waits do not affect the votes.
+    // Other invalid annotations do not affect the votes.
     let latency = decode::<LatencyReport>(&raw.metadata, "latency").map_err(|problem| conversion.omitted.push(problem));
     let instance = raw.metadata.name.as_str().into();
     let waits =
         decode::<Option<Vec<ListedWait>>>(&raw.metadata, "waits").map_err(|problem| conversion.omitted.push(problem));
     let (latency, waits) = (latency.unwrap_or_default().into(), waits.unwrap_or_default().map(Into::into));
-    Ok(Object::Ballot(Ballot { instance, parts: parts.into(), latency, waits }))
+    let directives = decode(&raw.metadata, "directives").map_err(|problem| conversion.omitted.push(problem));
+    Ok(Object::Ballot(Ballot {
+        instance,
+        parts: parts.into(),
+        latency,
+        waits,
+        directives: directives.unwrap_or_default(),
+    }))
 }
 
 fn decode<T: DeserializeOwned + Default>(metadata: &RawMeta, name: &str) -> Result<T, Reason> {
@@ -65,7 +77,7 @@ mod tests {
     use super::*;
     use crate::source::convert::{Converted, from_encoded};
 
-    fn read(annotations: Value) -> Result<Object, String> {
+    fn read(annotations: impl serde::Serialize) -> Result<Object, String> {
         let lease = json!({"metadata": {"name": "r", "namespace": "signpost", "annotations": annotations}});
         match from_encoded(
             ObjectKind::Lease,
@@ -90,7 +102,13 @@ mod tests {
             assert_eq!(parts.last().map(|part| (part.vote, part.exceptions.len())), Some((Vote::Down, 0)));
             let wait = ListedWait { cluster: label("dead"), name: "shop/cart".parse().ok(), seconds: 9 };
             let waits = (count % 4 == 0).then(|| [wait].into());
-            let ballot = Ballot { instance: "r".into(), parts, latency: Default::default(), waits };
+            let ballot = Ballot {
+                instance: "r".into(),
+                parts,
+                latency: Default::default(),
+                waits,
+                directives: Some([(label("dead"), 7)].into()),
+            };
             assert_eq!(read(ballot_annotations(&ballot, &label("a"))), Ok(Object::Ballot(ballot)));
             omissions.push(omitted);
         }

@@ -1,25 +1,21 @@
 //! Receiver of the objects of one kind. It converts them, sends them to the publisher, and reports problems once.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use signpost_core::index::{LIST_FACTOR, Object, ObjectKey, ObjectKind, Requirement, Update};
+use signpost_core::index::{ObjectKind, Requirement, Update};
 use signpost_core::model::{Label, Reason};
 use signpost_core::pacing::yield_if_due;
-use signpost_core::settings::MAX_ACME_KEYS;
 use signpost_kube::{ApiError, EncodedObject, ErrorReason, ReflectorStore, shorten};
 use tracing::{debug, info, warn};
 
 use super::cluster::ClusterContext;
 use crate::source::conditions::Conditions;
 use crate::source::convert::{self, Converted};
+use crate::source::lists::{KindList, ProblemLog};
 use crate::source::raw::key_of;
-use crate::source::status::SourceStatus;
-
-/// Number of object problems that are remembered per kind, so that they are not logged again after each list.
-const MAX_LOGGED_PROBLEMS: usize = 1_000;
+use crate::source::status::{KindProgress, SourceStatus};
 
 pub struct KindStore<'a> {
     pub kind: ObjectKind,
@@ -32,16 +28,7 @@ pub struct KindStore<'a> {
     not_found_since: Mutex<Option<Instant>>,
     /// True if the index waits for a list to confirm held deletions.
     is_list_expected: AtomicBool,
-    logged_problems: Mutex<BTreeSet<(Option<ObjectKey>, Reason)>>,
-}
-
-/// Objects of one kind from all watched namespaces, collected during a list.
-#[derive(Default)]
-pub struct KindList {
-    objects: Vec<Object>,
-    /// Invalid objects, whose last valid versions stay in use.
-    keep: Vec<ObjectKey>,
-    conditions: Conditions,
+    logged_problems: ProblemLog,
 }
 
 impl<'a> KindStore<'a> {
@@ -53,7 +40,7 @@ impl<'a> KindStore<'a> {
             was_listed: AtomicBool::new(cluster.feed.status.is_inherited(kind)),
             not_found_since: Mutex::default(),
             is_list_expected: AtomicBool::new(false),
-            logged_problems: Mutex::default(),
+            logged_problems: ProblemLog::default(),
         }
     }
 
@@ -70,6 +57,17 @@ impl<'a> KindStore<'a> {
         since.is_some_and(|since| since.elapsed() >= self.cluster.connection.api.timing().missing_kind_interval)
     }
 
+    fn record_progress(&self, change: impl FnOnce(&mut KindProgress)) {
+        if self.cluster.feed.config.is_shared {
+            change(&mut self.status.progress()[self.kind as usize]);
+        }
+    }
+
+    fn record_newest_version(&self, object: &EncodedObject) {
+        let version = || object.resource_version().and_then(|text| text.parse().ok()).unwrap_or(0);
+        self.record_progress(|kind| kind.newest_version = kind.newest_version.max(version()));
+    }
+
     /// Returns the names of the cluster and the kind for log messages.
     fn names(&self) -> (&Label, &'static str) {
         (&self.cluster.feed.config.name, self.kind.spec().resource)
@@ -78,30 +76,8 @@ impl<'a> KindStore<'a> {
     /// Converts an object, and logs and counts its problems.
     fn convert(&self, object: &EncodedObject) -> Converted {
         let converted = convert::from_encoded(self.kind, object, &self.cluster.feed.config);
-        match &converted {
-            Converted::Object { object, omitted } => {
-                for problem in omitted {
-                    self.report_problem(Some(object.key()), problem, "invalid part of an object ignored");
-                }
-            }
-            Converted::NotExported(..) | Converted::Ignored(_) => {}
-            Converted::Malformed { key, problem } => {
-                self.report_problem(key.clone(), problem, "invalid object ignored")
-            }
-        }
+        self.logged_problems.report(self.kind, &converted, &self.cluster.feed);
         converted
-    }
-
-    fn report_problem(&self, key: Option<ObjectKey>, problem: &Reason, message: &str) {
-        self.status.count_skipped(problem.category());
-        let mut logged = self.logged_problems.lock().unwrap_or_else(PoisonError::into_inner);
-        if logged.len() >= MAX_LOGGED_PROBLEMS {
-            logged.clear();
-        }
-        if logged.insert((key.clone(), problem.clone())) {
-            let ((cluster, kind), object) = (self.names(), key.map_or("unnamed".to_owned(), |key| key.to_string()));
-            warn!(%cluster, %kind, %object, reason = problem.to_string(), "{message}");
-        }
     }
 
     /// Reports whether errors are logged at debug level only: for optional kinds that were never listed.
@@ -135,35 +111,31 @@ impl ReflectorStore for KindStore<'_> {
     /// Converts `raw` and adds it to `list`. An invalid object is an error only if not even its name can be parsed.
     fn collect(&self, list: &mut KindList, raw: &EncodedObject) -> Result<(), String> {
         yield_if_due();
-        // The index applies the limit, because it knows which objects are already in use. It needs some more
-        // objects than the limit for that, but an endless list must not fill the memory.
-        let limit = match self.kind {
-            // A listed ballot may be of any age. A running instance writes the next one within seconds.
-            ObjectKind::Lease => 0,
-            ObjectKind::AcmeUpdates => MAX_ACME_KEYS,
-            _ => LIST_FACTOR * self.cluster.feed.limits.objects_per_cluster as usize,
-        };
-        if list.objects.len() + list.keep.len() >= limit {
+        if list.is_full(self.kind, &self.cluster.feed.limits) {
             return Ok(());
         }
-        let converted = self.convert(raw);
-        list.conditions.add(self.kind, &converted);
-        match converted {
-            Converted::Object { object, .. } => list.objects.push(object),
-            Converted::NotExported(..) | Converted::Ignored(_) => {}
+        match self.convert(raw) {
             Converted::Malformed { key: None, problem: Reason::Syntax { message } } => return Err(message),
-            Converted::Malformed { key, .. } => list.keep.extend(key),
+            converted => list.add(self.kind, converted),
         }
         Ok(())
     }
 
-    async fn replace(&self, KindList { objects, keep, mut conditions }: KindList, _: &[String], is_resync: bool) {
+    async fn replace(
+        &self,
+        KindList { objects, keep, mut conditions }: KindList,
+        versions: &[String],
+        is_resync: bool,
+    ) {
         let (count, malformed) = (objects.len(), keep.len());
         self.status.conditions().replace(self.kind, &mut conditions);
+        let newest = versions.iter().filter_map(|text| text.parse().ok()).max();
+        self.record_progress(|kind| kind.newest_version = newest.unwrap_or(0));
         self.cluster.send(Update::Reset { kind: self.kind, objects, keep }).await;
         self.was_listed.store(true, Ordering::Relaxed);
         self.track_removal(false);
         self.status.set_missing(self.kind, false);
+        self.record_progress(|kind| kind.lists += 1);
         if is_resync {
             let (cluster, kind) = self.names();
             info!(%cluster, %kind, objects = count, malformed, "listed");
@@ -171,20 +143,17 @@ impl ReflectorStore for KindStore<'_> {
     }
 
     async fn store(&self, object: &EncodedObject) -> Result<(), ApiError> {
+        self.record_newest_version(object);
         let converted = self.convert(object);
         self.status.conditions().update(self.kind, &converted);
-        match converted {
-            Converted::Object { object, .. } => self.cluster.send(Update::Apply(object)).await,
-            Converted::NotExported(key, _) | Converted::Ignored(key) => {
-                self.cluster.send(Update::Delete(self.kind, key)).await
-            }
-            // The problem was logged and counted. The last valid state of the object stays in use.
-            Converted::Malformed { .. } => {}
+        if let Some(update) = converted.into_update(self.kind) {
+            self.cluster.send(update).await;
         }
         Ok(())
     }
 
     async fn delete(&self, object: &EncodedObject) -> Result<(), ApiError> {
+        self.record_newest_version(object);
         let key = key_of(object).ok_or_else(|| ApiError::unexpected("a name", "a deleted object without it"))?;
         self.status.conditions().remove(self.kind, &key);
         self.cluster.send(Update::Delete(self.kind, key)).await;
@@ -193,6 +162,7 @@ impl ReflectorStore for KindStore<'_> {
 
     fn report_error(&self, error: &ApiError, is_repeated: bool) {
         let ((cluster, kind), reason, text) = (self.names(), error.reason().label(), error.to_string());
+        self.record_progress(|kind| kind.error = Some(error.reason()));
         // A list follows these two errors, and shows whether the kind is readable.
         let is_unreadable = !matches!(error.reason(), ErrorReason::Gone | ErrorReason::Silent);
         self.status.set_unreadable(self.kind, is_unreadable && self.kind.spec().requirement == Requirement::Always);
@@ -214,6 +184,7 @@ impl ReflectorStore for KindStore<'_> {
     }
 
     fn report_recovery(&self) {
+        self.record_progress(|kind| kind.error = None);
         self.status.set_unreadable(self.kind, false);
         self.status.conditions().set_error(self.kind.plural(), None);
         if !self.logs_quietly() {
@@ -257,6 +228,8 @@ impl ReflectorStore for KindStore<'_> {
             self.status.conditions().replace(self.kind, &mut Conditions::default());
             self.cluster.send(Update::Reset { kind: self.kind, objects: Vec::new(), keep: Vec::new() }).await;
         }
+        // One status 404 must not delete the objects that peers have from another replica.
+        self.record_progress(|kind| kind.lists += u64::from(was_missing && !is_forbidden));
         true
     }
 

@@ -28,6 +28,8 @@ pub struct TrackedCluster {
     /// True after most services became unready at once. This usually means that the control plane lost contact with nodes
     /// whose pods still serve. The services then count as ready, but answers rank the cluster last.
     pub is_mass_unready: bool,
+    /// Number of these services according to the cluster's peer. Only the peer sees all Services and pods.
+    pub(super) held_by_peer: usize,
     /// True if a Secret added this cluster at run time, after the first list of Secrets. Unknown names then get NXDOMAIN
     /// instead of SERVFAIL while the cluster is still loading, because no client can depend on its names yet.
     pub(super) is_late_registration: bool,

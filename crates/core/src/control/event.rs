@@ -24,6 +24,8 @@ pub enum Event {
     /// Time of the last watch event or bookmark from the cluster's API server; `None`: never. Send this event regularly,
     /// because it triggers the check whether the API server has become unresponsive.
     Contact(ClusterId, Option<Moment>),
+    /// Number of Services that the cluster's peer still reports as ready, because most of them became unready at once.
+    HeldReadiness(ClusterId, usize),
     /// Objects of a cluster that an earlier process has saved. Their services are written to the record table at once.
     Restored(ClusterId, RestoredCluster),
     /// Results of the prober. Pass all available ones together, because they can change very many services.

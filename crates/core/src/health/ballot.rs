@@ -78,6 +78,7 @@ pub struct BallotBox {
 struct ReceivedBallot {
     parts: Arc<[BallotPart]>,
     waits: Option<Arc<[ListedWait]>>,
+    directives: Option<BTreeMap<Label, u32>>,
     at: Moment,
 }
 
@@ -124,8 +125,15 @@ impl BallotBox {
         let mut changed = ChangedVotes::default();
         let Some(ballots) = self.voters.get_mut(cluster) else { return changed };
         if ballots.len() < MAX_BALLOTS || ballots.contains_key(&ballot.instance) {
-            let old = ballots
-                .insert(ballot.instance, ReceivedBallot { parts: ballot.parts.clone(), waits: ballot.waits, at: now });
+            let old = ballots.insert(
+                ballot.instance,
+                ReceivedBallot {
+                    parts: ballot.parts.clone(),
+                    waits: ballot.waits,
+                    directives: ballot.directives,
+                    at: now,
+                },
+            );
             let old = old.map(|old| old.parts).unwrap_or_default();
             if old != ballot.parts {
                 changed.add_differences(&old, &ballot.parts);
@@ -188,6 +196,13 @@ impl BallotBox {
             let others = ballots.iter().filter(move |(name, _)| own != Some((cluster, name)));
             others.filter_map(move |(_, ballot)| Some((cluster, ballot.waits.as_deref()?, ballot.at)))
         })
+    }
+
+    /// Reports whether `voter` has ballots, and all of them confirm this `digest` of the directives of `cluster`.
+    pub fn confirms_directives(&self, voter: &Label, cluster: &Label, digest: Option<u32>) -> bool {
+        let confirms =
+            |ballot: &ReceivedBallot| ballot.directives.as_ref().is_some_and(|all| all.get(cluster).copied() == digest);
+        self.voters.get(voter).is_some_and(|ballots| !ballots.is_empty() && ballots.values().all(confirms))
     }
 
     pub fn has_ballot(&self, cluster: &Label, instance: &str) -> bool {

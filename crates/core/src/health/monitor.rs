@@ -149,7 +149,7 @@ pub struct HealthEffects {
 impl HealthMonitor {
     /// Creates a monitor for the section `health` of `config`. `instance` names the ballots of this instance.
     pub fn new(config: Arc<Config>, health: &HealthConfig, instance: Arc<str>) -> HealthMonitor {
-        let ballot = Ballot { instance, parts: Arc::default(), latency: Arc::default(), waits: None };
+        let ballot = Ballot { instance, ..Ballot::default() };
         let mut monitor = HealthMonitor {
             config: config.clone(),
             addresses: BTreeMap::new(),
@@ -422,7 +422,7 @@ impl HealthMonitor {
         self.effects.has_other_ballots = true;
     }
 
-    /// Sends the next ballot as soon as possible, because its waits have changed.
+    /// Sends the next ballot as soon as possible, because its waits or directives have changed.
     pub fn hurry_ballot(&mut self) {
         self.own.is_outdated = true;
     }
@@ -696,6 +696,11 @@ impl HealthMonitor {
     pub fn waits_of_others(&self) -> impl Iterator<Item = (&Label, &[ListedWait], Moment)> {
         let own = self.own_cluster().map(|cluster| (cluster, &*self.own.ballot.instance));
         self.ballots.iter().flat_map(move |ballots| ballots.waits(own))
+    }
+
+    /// Reports whether all instances of `voter` have applied the directives of `cluster` that have this `digest`.
+    pub fn confirms_directives(&self, voter: &Label, cluster: &Label, digest: Option<u32>) -> bool {
+        self.ballots.as_ref().is_some_and(|ballots| ballots.confirms_directives(voter, cluster, digest))
     }
 
     /// Returns the number of down votes that remove an address.

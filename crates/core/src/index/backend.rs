@@ -5,8 +5,8 @@ use std::mem;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::stored::{Readiness, ReadinessRules, StoredEntry, StoredSlice};
-use crate::model::{ClusterAddress, ClusterBackend, ClusterId, Label, Pod, Port};
+use super::stored::{ReadinessRules, StoredEntry, StoredSlice};
+use crate::model::{ClusterAddress, ClusterBackend, ClusterId, Label, Pod, Port, Readiness};
 
 /// Returns a cluster's addresses, ports and readiness for one service, from the Service and slices in `entry`; `None` if
 /// there is no Service with addresses of its own. `spare` contains unused results whose buffers are reused.

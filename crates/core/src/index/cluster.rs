@@ -10,18 +10,17 @@ use foldhash::quality::FixedState;
 use super::backend::build_backend;
 use super::grace::{GracePeriods, SLICE_GRACE};
 use super::hosts::{HostObjects, is_address_in_use, is_unexposed};
+use super::journal::Journal;
 use super::kind::{IndexedKind, ObjectKind};
 use super::losses::LossGuard;
 use super::mcs_objects::McsObjects;
 use super::object::{LIST_FACTOR, Object, ObjectKey, Update};
 use super::packed::{EntryKey, EntryTable, KeyedEntry, PREFETCH_BATCH, PackedEntry, sort_by_key};
 use super::readiness_losses::{HoldChanges, ReadinessLosses};
-use super::stored::{
-    PackedList, PortState, Readiness, ReadinessRules, StoredEntry, StoredService, StoredSlice, new_arena,
-};
+use super::stored::{PackedList, PortState, ReadinessRules, StoredEntry, StoredService, StoredSlice, new_arena};
 use crate::model::{
-    BackendPort, ClusterBackend, ClusterId, EndpointSlice, Exposure, FederatedKey, Label, Moment, Service,
-    ServiceExport, ServiceImport, ServiceKey,
+    BackendPort, ClusterBackend, ClusterId, Endpoint, EndpointSlice, Exposure, FederatedKey, Label, Moment, Readiness,
+    Service, ServiceExport, ServiceImport, ServiceKey,
 };
 use crate::pacing::{paced, sort_paced, sorted_unique_paced, yield_if_due};
 
@@ -116,6 +115,7 @@ impl ClusterObjects {
         if !policy.needs_hosts {
             self.hosts.clear();
         }
+        self.hosts.journal = Journal::default();
         self.policy = policy;
     }
 
@@ -215,7 +215,7 @@ impl ClusterObjects {
     }
 
     /// Returns the keys of all stored objects of a kind.
-    fn object_keys(&self, kind: ObjectKind) -> Vec<ObjectKey> {
+    pub fn object_keys(&self, kind: ObjectKind) -> Vec<ObjectKey> {
         let Some(indexed) = kind.indexed() else { return Vec::new() };
         match indexed {
             IndexedKind::Service => self.service_keys().map(|service| ObjectKey::from(&service)).collect(),
@@ -365,6 +365,7 @@ impl ClusterObjects {
 
     /// Appends to the sorted `services` the host names whose routes, Gateways or backend Services have changed.
     fn with_changed_hosts(&mut self, services: Vec<ServiceKey>, readiness: &[(ServiceKey, bool)]) -> Vec<FederatedKey> {
+        self.hosts.journal.add_services(services.iter().chain(readiness.iter().map(|(key, _)| key)));
         let mut hosts = Vec::new();
         if self.is_synced() && self.hosts.has_routes() {
             for key in paced(&services).chain(readiness.iter().map(|(key, _)| key)) {
@@ -656,6 +657,7 @@ impl ClusterObjects {
         for key in keys {
             let Some(owner) = self.owner(&key) else { continue };
             self.irregular_slices.remove(&key);
+            self.hosts.journal.add(ObjectKind::EndpointSlice, key.namespace.as_str(), &key.name);
             self.slice_count -= 1;
             names.entry(ServiceKey { namespace: key.namespace, name: owner }).or_default().push(key.name);
             yield_if_due();
@@ -809,6 +811,72 @@ impl ClusterObjects {
         for key in keys {
             self.slice_waits.remove(key);
         }
+    }
+}
+
+/// Reduced copy for peers.
+impl ClusterObjects {
+    /// Returns the objects whose reduced form may have changed since the last call; `None`: all of them.
+    pub fn take_changed_objects(&mut self) -> Option<Vec<(ObjectKind, ObjectKey)>> {
+        let mut keys = sorted_unique_paced(self.hosts.journal.take()?);
+        let services = keys.iter().filter(|(kind, _)| *kind == ObjectKind::Service);
+        for service in paced(Vec::from_iter(services.filter_map(|(_, key)| key.to_service_key()))) {
+            keys.extend([ObjectKind::ServiceExport, ObjectKind::ServiceImport].map(|kind| (kind, (&service).into())));
+            for slice in self.entries.read(&EntryKey::new(&service)).slices.iter() {
+                keys.push((ObjectKind::EndpointSlice, ObjectKey::new(&service.namespace, &slice.object_name())));
+            }
+        }
+        Some(keys)
+    }
+
+    /// Returns an object as peers get it; `None` if it does not exist, or if no name needs it.
+    pub fn reduced_object(&self, kind: ObjectKind, key: &ObjectKey) -> Option<Object> {
+        Some(match kind.indexed()? {
+            IndexedKind::Service => Object::Service(self.reduced_service(&key.to_service_key()?)?),
+            IndexedKind::EndpointSlice => Object::Slice(self.reduced_slice(key)?),
+            IndexedKind::ServiceExport => {
+                let key = key.to_service_key()?;
+                Object::Export(ServiceExport { created_at: *self.exports.get(&key)?, key })
+            }
+            IndexedKind::ServiceImport => Object::Import((**self.imports.get(&key.to_service_key()?)?).clone()),
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) | IndexedKind::Namespace => {
+                self.hosts.current_object(kind, key)?
+            }
+        })
+    }
+
+    /// Reports whether a Service has names of its own.
+    fn has_name(&self, key: &ServiceKey, service: &StoredService<'_>) -> bool {
+        service.exported || self.exports.get(key).is_some() || self.hosts.service_route(key).is_some()
+    }
+
+    fn reduced_service(&self, key: &ServiceKey) -> Option<Service> {
+        let entry = self.entries.read(&EntryKey::new(key));
+        let stored = entry.service.as_ref()?;
+        let may_be_gateway = stored.exposure == Exposure::LoadBalancer || stored.gateway.is_some();
+        let is_needed =
+            self.has_name(key, stored) || self.policy.needs_hosts && (may_be_gateway || self.hosts.refers_to(key));
+        let mut service = is_needed.then(|| stored.to_service(key))?;
+        service.route = self.hosts.service_route(key).map(Box::new);
+        service.readiness = Some(Box::new(entry.report_readiness(self.readiness_rules(key))));
+        // Each reader has its own grace period.
+        if self.has_lost_addresses(key) {
+            (service.ingress, service.hostnames, service.replaced_status) = Default::default();
+        }
+        Some(service)
+    }
+
+    /// Returns a slice of a headless Service with the pods that are in its answers.
+    fn reduced_slice(&self, key: &ObjectKey) -> Option<EndpointSlice> {
+        let key = SliceKey { namespace: Label::parse(&key.namespace).ok()?, name: key.name.clone() };
+        let owner = ServiceKey { name: self.owner(&key)?, namespace: key.namespace };
+        let entry = self.entries.read(&EntryKey::new(&owner));
+        entry.service.as_ref().filter(|service| service.is_headless() && self.has_name(&owner, service))?;
+        let slice = entry.slices.iter().find(|slice| slice.name == key.name.as_bytes())?.to_slice(&owner);
+        let is_held = self.readiness_losses.is_held(&owner);
+        let pods = slice.endpoints.into_iter().filter(|pod| pod.ready || is_held);
+        let endpoints = pods.map(|pod| Endpoint { ready: true, serving: true, terminating: false, ..pod }).collect();
+        Some(EndpointSlice { endpoints, ..slice })
     }
 }
 

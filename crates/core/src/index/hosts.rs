@@ -30,6 +30,7 @@ pub use self::sources::AnnotationSources;
 pub(super) use self::store::Address;
 use self::store::{Reference, RouteId, RouteStore};
 use super::grace::GracePeriods;
+use super::journal::Journal;
 use super::kind::{IndexedKind, ObjectKind};
 use super::losses::LossGuard;
 use super::object::{Object, ObjectKey};
@@ -76,6 +77,8 @@ pub(super) struct HostObjects {
     changed_listeners: BTreeSet<HostName>,
     /// True if the addresses, pods or conditions of gateways with many routes have changed. `changed` omits their names.
     pub has_changed_gateways: bool,
+    /// Changed objects, and the Services that they refer to.
+    pub journal: Journal,
 }
 
 /// Index from a property, such as the hash of an address, to the keys of the objects that have it. `None` only serves as
@@ -133,6 +136,7 @@ impl HostObjects {
             changed_gateways: BTreeSet::new(),
             changed_listeners: BTreeSet::new(),
             has_changed_gateways: false,
+            journal: Journal::default(),
         }
     }
 
@@ -334,12 +338,14 @@ impl HostObjects {
         let count = &mut self.counts[ObjectKind::from(key.kind) as usize];
         if let Some((id, old)) = self.routes.find(key) {
             let names = claimed_names(&old, &self.gateways);
+            self.journal.add_route(&old);
             self.routes.remove(id, &old, &names);
             self.changed.extend(names);
             *count -= 1;
         }
         if let Some(route) = route {
             let names = claimed_names(&route, &self.gateways);
+            self.journal.add_route(&route);
             self.routes.insert(&route, &names);
             self.changed.extend(names);
             *count += 1;
@@ -360,6 +366,7 @@ impl HostObjects {
         let annotated: Vec<Route> = services.filter_map(|service| self.service_route(service)).collect();
         self.changed.extend(annotated.iter().flat_map(|route| claimed_names(route, &self.gateways)));
         let old = self.gateways.by_key.get(key);
+        old.into_iter().chain(&gateway).for_each(|gateway| self.journal.add_gateway(gateway));
         let is_same_but_for_status = old.zip(gateway.as_ref()).is_some_and(|(old, new)| {
             let Gateway { addresses, accepted, programmed, .. } = old.clone();
             old.parent.is_none()
@@ -387,6 +394,7 @@ impl HostObjects {
     }
 
     fn set_namespace(&mut self, name: &Label, namespace: Option<Namespace>) {
+        self.journal.add(ObjectKind::Namespace, "", name.as_str());
         let sets = self.gateways.by_key.values().filter(|set| set.parent.is_some() && set.key.namespace == *name);
         self.changed_listeners.extend(sets.clone().flat_map(listener_names).cloned());
         let of_sets = sets.flat_map(|set| self.routes.ids(Reference::Gateway(&set.key)));
@@ -438,6 +446,24 @@ impl HostObjects {
             StoredKey::Gateway(key) => self.gateways.by_key.get(&key).cloned().map(Box::new).map(Object::Gateway),
             StoredKey::Namespace(name) => self.gateways.namespaces.get(&name).cloned().map(Object::Namespace),
         }
+    }
+
+    /// Returns an object without the addresses that only a grace period keeps.
+    pub fn current_object(&self, kind: ObjectKind, key: &ObjectKey) -> Option<Object> {
+        let mut object = self.object(kind, key)?;
+        match &mut object {
+            _ if !self.lost_addresses.contains_key(&StoredKey::new(kind, key)?) => {}
+            Object::Route(route) => route.addresses = GatewayAddresses::default(),
+            Object::Gateway(gateway) => gateway.addresses = GatewayAddresses::default(),
+            _ => {}
+        }
+        Some(object)
+    }
+
+    /// Reports whether a route or a Gateway names a Service. In rare cases, it is true for another Service.
+    pub fn refers_to(&self, service: &ServiceKey) -> bool {
+        self.routes.ids(Reference::Service(service)).next().is_some()
+            || keys_at(&self.gateways_by_service, service.clone()).next().is_some()
     }
 
     /// Returns the keys of all objects of a kind in no particular order.

@@ -84,6 +84,11 @@ impl ObjectKind {
         self.spec().label
     }
 
+    /// Returns the kind with this [label](ObjectKind::label); `None` if this version does not know it.
+    pub fn from_label(label: &str) -> Option<ObjectKind> {
+        ObjectKind::ALL.into_iter().find(|kind| kind.label() == label)
+    }
+
     /// Reports whether objects of this kind report the load of a cluster or service (ClusterLoad, ServiceLoad).
     pub fn is_load(self) -> bool {
         self.spec().store == Store::Loads

@@ -24,6 +24,7 @@ mod cluster;
 mod fixed;
 mod grace;
 mod hosts;
+mod journal;
 mod kind;
 mod losses;
 mod mcs_objects;
@@ -279,9 +280,21 @@ impl Index {
         if self.is_synced(cluster) { hosts::gateway_notes(&self.clusters[cluster.index()]) } else { Vec::new() }
     }
 
-    /// Returns the keys of a cluster's objects of `kind`, in no particular order. `kind` must be for host names.
-    pub fn host_object_keys(&self, cluster: ClusterId, kind: ObjectKind) -> Vec<ObjectKey> {
-        self.clusters[cluster.index()].hosts().keys(kind)
+    /// Returns the keys of a cluster's objects of `kind`, in no particular order.
+    pub fn object_keys(&self, cluster: ClusterId, kind: ObjectKind) -> Vec<ObjectKey> {
+        self.clusters[cluster.index()].object_keys(kind)
+    }
+
+    /// Returns an object in the form for peers; `None` if it does not exist, or if no name needs it. Services carry their
+    /// readiness, so only headless ones need their EndpointSlices.
+    pub fn reduced_object(&self, cluster: ClusterId, kind: ObjectKind, key: &ObjectKey) -> Option<Object> {
+        self.clusters[cluster.index()].reduced_object(kind, key)
+    }
+
+    /// Returns the objects of a synced cluster whose [reduced form](Index::reduced_object) may have changed since the last
+    /// call. Returns `None`, which stands for all objects, for the first call on this index.
+    pub fn take_changed_objects(&mut self, cluster: ClusterId) -> Option<Vec<(ObjectKind, ObjectKey)>> {
+        self.clusters[cluster.index()].take_changed_objects()
     }
 
     /// Returns a cluster's object with this key, if `kind` is [for host names](ObjectKind::is_for_hosts).

@@ -18,7 +18,7 @@ use super::hosts::Address;
 use crate::model::probe_spec::ProbeSpec;
 use crate::model::{
     AnnotationOverrides, BackendPort, ClusterAddress, Endpoint, EndpointSlice, Exposure, GatewayAddresses, GatewayKey,
-    Label, Port, Protocol, Service, ServiceBinding, ServiceKey,
+    Label, Port, Protocol, Readiness, ReportedReadiness, Service, ServiceBinding, ServiceKey,
 };
 
 /// Service and EndpointSlices that a cluster has for one service key.
@@ -36,9 +36,10 @@ impl StoredEntry<'_> {
         self.service.as_ref().is_some_and(StoredService::is_headless)
     }
 
-    /// Reports whether the Service has a selector but no EndpointSlice.
+    /// Reports whether the Service has a selector, but neither an EndpointSlice nor a reported readiness.
     pub fn lacks_slices(&self) -> bool {
-        self.slices.is_empty() && self.service.as_ref().is_some_and(|service| service.has_selector)
+        self.slices.is_empty()
+            && self.service.as_ref().is_some_and(|service| service.has_selector && service.readiness.is_none())
     }
 
     /// Returns the best endpoint state in all slices: ready is better than unready, which is better than no endpoint.
@@ -62,6 +63,9 @@ impl StoredEntry<'_> {
 
     /// Reports whether the slices have fewer ready pods than the annotation `min-ready` requires.
     pub fn is_below_minimum(&self) -> bool {
+        if let Some(reported) = self.service.as_ref().and_then(|service| service.readiness.as_ref()) {
+            return reported.overall.is_below_minimum;
+        }
         let minimum = self.service.as_ref().and_then(|service| service.overrides.min_ready);
         let Some(minimum) = minimum.filter(|_| !self.slices.is_empty()) else { return false };
         // A dual-stack pod is in one slice of each family, and a pod that moves can be in two of the same.
@@ -95,11 +99,20 @@ impl StoredEntry<'_> {
         }
     }
 
+    /// Returns everything that follows from the slices, except the pods.
+    pub fn report_readiness(&self, rules: ReadinessRules) -> ReportedReadiness {
+        let as_backend = self.is_headless().then(|| self.readiness_with(rules, true));
+        ReportedReadiness { overall: self.readiness(rules), as_backend }
+    }
+
     fn readiness_with(&self, rules: ReadinessRules, needs_ports: bool) -> Readiness {
         let Some(service) = &self.service else { return Readiness::default() };
+        if let Some(reported) = &service.readiness {
+            return reported.as_backend.as_ref().filter(|_| needs_ports).unwrap_or(&reported.overall).clone();
+        }
         if self.slices.is_empty() {
             let ready = if service.has_selector { rules.without_slices } else { rules.without_selector };
-            return Readiness { ready, ..Readiness::default() };
+            return Readiness { ready, is_unmanaged: !service.has_selector, ..Readiness::default() };
         }
         let required = if rules.unready_endpoints { EndpointState::Unready } else { EndpointState::Ready };
         let (mut incomplete, mut is_starting) = (Vec::new(), false);
@@ -118,19 +131,6 @@ impl StoredEntry<'_> {
             false => service.readiness_by_port(&incomplete),
         }
     }
-}
-
-/// Readiness of a Service in one cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Readiness {
-    pub ready: bool,
-    /// True if the Service is not ready, but [publishes its pods](crate::model::ClusterBackend::is_starting).
-    pub is_starting: bool,
-    pub is_below_minimum: bool,
-    /// True if the Service counts as ready although its endpoints only have ports of other names.
-    pub has_foreign_ports: bool,
-    /// Ports without a ready endpoint, if the Service is ready because of its other ports.
-    pub unready_ports: Vec<Port>,
 }
 
 /// State of the Service and port to which a route forwards.
@@ -179,6 +179,8 @@ pub(super) struct StoredService<'a> {
     pub ports: PackedList<'a, StoredPort<'a>>,
     pub has_selector: bool,
     pub exported: bool,
+    has_export_annotation: bool,
+    readiness: Option<Box<ReportedReadiness>>,
     pub sticky: bool,
     pub overrides: AnnotationOverrides,
     /// Probe settings in text form; `None`: the defaults.
@@ -204,6 +206,8 @@ impl<'a> StoredService<'a> {
             ports: PackedList::new(service.ports.iter().map(StoredPort::new), arena),
             has_selector: service.has_selector,
             exported: service.exported,
+            has_export_annotation: service.has_export_annotation,
+            readiness: service.readiness.clone(),
             sticky: service.sticky,
             overrides: service.overrides,
             probe: service.probe.as_ref().map(|probe| &*arena.alloc_str(&probe.to_string())),
@@ -230,6 +234,8 @@ impl<'a> StoredService<'a> {
             ports: self.ports.to_ports().collect(),
             has_selector: self.has_selector,
             exported: self.exported,
+            has_export_annotation: self.has_export_annotation,
+            readiness: self.readiness.clone(),
             sticky: self.sticky,
             overrides: self.overrides,
             probe: self.probe(),

@@ -123,7 +123,7 @@ impl fmt::Display for ProbedAddress {
 }
 
 /// Content of the Lease that one instance writes into its own cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ballot {
     /// Name of the instance and of its Lease.
     pub instance: Arc<str>,
@@ -133,6 +133,9 @@ pub struct Ballot {
     pub latency: Arc<LatencyReport>,
     /// Clusters that must wait before they return (`returnAfter`); `None`: the instance has no opinion.
     pub waits: Option<Arc<[ListedWait]>>,
+    /// Hash of the directives that the instance has applied, for each cluster that has any; `None`: its answers are not up
+    /// to date yet.
+    pub directives: Option<BTreeMap<Label, u32>>,
 }
 
 /// Cluster that has failed for a name, and must not get its traffic back yet.

@@ -45,6 +45,12 @@ pub struct Service {
     pub has_selector: bool,
     /// True if the configuration exports the Service. If false, a ServiceExport can still export it.
     pub exported: bool,
+    /// True for `signpost.dev/export: "true"`. Peers need it to apply their own rule for exports.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_export_annotation: bool,
+    /// Readiness that a peer has found; `None`: the EndpointSlices decide.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readiness: Option<Box<ReportedReadiness>>,
     /// True for `sessionAffinity: ClientIP`: a client should stay with the backend that it received first.
     pub sticky: bool,
     pub overrides: AnnotationOverrides,
@@ -79,6 +85,8 @@ impl Service {
             ports: Vec::new(),
             has_selector: true,
             exported: true,
+            has_export_annotation: false,
+            readiness: None,
             sticky: false,
             overrides: AnnotationOverrides::default(),
             probe: None,
@@ -86,6 +94,31 @@ impl Service {
             route: None,
         }
     }
+}
+
+/// Readiness of a Service in one cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Readiness {
+    pub ready: bool,
+    /// True if the Service is not ready, but [publishes its pods](super::ClusterBackend::is_starting).
+    pub is_starting: bool,
+    pub is_below_minimum: bool,
+    /// True if the Service has neither a selector nor an EndpointSlice, so that nothing is known about its pods.
+    pub is_unmanaged: bool,
+    /// True if the Service counts as ready although its endpoints only have ports of other names.
+    pub has_foreign_ports: bool,
+    /// Ports without a ready endpoint, if the Service is ready because of its other ports.
+    pub unready_ports: Vec<Port>,
+}
+
+/// Summary of a Service's EndpointSlices, which a peer sends instead of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ReportedReadiness {
+    pub overall: Readiness,
+    /// Readiness of a headless Service for routes. They need its ports, whereas its own records do not.
+    pub as_backend: Option<Readiness>,
 }
 
 /// EndpointSlice object of one cluster, reduced to the fields that answers need.
@@ -217,7 +250,8 @@ pub struct ServiceImport {
 }
 
 /// Load of one service or of a whole cluster, as a ServiceLoad or ClusterLoad publishes it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct LoadReport {
     /// Service whose load is reported; `None`: the report is for the whole cluster.
     pub service: Option<ServiceKey>,

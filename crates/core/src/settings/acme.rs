@@ -18,7 +18,7 @@ pub struct AcmeConfig {
     /// Address for the updates, over UDP and TCP.
     pub listen: SocketAddr,
     pub keys: Vec<AcmeKey>,
-    /// Cluster to which this instance writes; `None`: no cluster has an API server, and updates stay in memory.
+    /// Cluster to which this instance writes; `None`: updates are refused if there are peers, and otherwise stay in memory.
     pub own_cluster: Option<ClusterId>,
 }
 
@@ -79,8 +79,9 @@ impl AcmeConfig {
         let keys = at.required("keys").list(MAX_ACME_KEYS, "keys").iter().map(read_key).collect();
         at.key("keys").report_if(at.key("keys").is_empty_list(), "at least one key is needed");
         let own_cluster = own.filter(|id| clusters[id.index()].can_store_challenges());
+        let has_peers = clusters.iter().any(|cluster| cluster.source.peer().is_some());
         at.report_if(
-            own_cluster.is_none() && clusters.iter().any(|cluster| cluster.source.is_api_server()),
+            own_cluster.is_none() && !has_peers && clusters.iter().any(|cluster| cluster.source.is_api_server()),
             "the top-level key `cluster` must name the cluster that stores this instance's updates: one with an API \
              server that exports Services or votes",
         );

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::peering::Peers;
 use super::values::{default_label, earlier_use, partial_cidr, quoted, suggestion, topology};
 use super::{AcmeStorage, ClusterSource, DEFAULT_WEIGHT, IngressRanges, Key, MAX_AVAILABILITY_ZONES, MAX_CIDRS};
 use crate::model::{AvailabilityZone, ClusterId, Label, Network, Region};
@@ -38,13 +39,16 @@ pub struct ClusterConfig {
     pub mcs: bool,
     /// True if this cluster's routes, Gateways, Ingresses and all Services are read. Zones that serve host names need them.
     pub hosts: bool,
+    /// True if this instance serves the cluster to its peers.
+    pub is_shared: bool,
 }
 
 impl ClusterConfig {
     /// Reads the entries of `clusters`. `votes` is the namespace of votes on health, or `None` if no cluster votes.
-    pub(super) fn read_all(entries: &[Key<'_>], votes: Option<&Label>) -> Vec<ClusterConfig> {
+    pub(super) fn read_all(entries: &[Key<'_>], votes: Option<&Label>, peers: &Peers) -> Vec<ClusterConfig> {
         let (mut distinct, mut clients) = (DistinctClusters::default(), Vec::new());
-        let clusters = entries.iter().map(|at| ClusterConfig::read(at, votes, &mut distinct, &mut clients)).collect();
+        let clusters =
+            entries.iter().map(|at| ClusterConfig::read(at, votes, peers, &mut distinct, &mut clients)).collect();
         check_overlapping_clients(&clients);
         clusters
     }
@@ -53,11 +57,12 @@ impl ClusterConfig {
     fn read<'a>(
         at: &Key<'a>,
         votes: Option<&Label>,
+        peers: &Peers,
         distinct: &mut DistinctClusters,
         clients: &mut Vec<(IpNet, Key<'a>)>,
     ) -> ClusterConfig {
         let name = distinct.read_name(at);
-        let source = distinct.check_source(ClusterSource::read(at), at);
+        let source = distinct.check_source(ClusterSource::read(at, peers.sources.get(&at.path)), at);
         // Only an API server has nodes and can hold votes.
         let has_api = source.is_api_server();
         let is_voter = at.key("voter").flag().unwrap_or(has_api);
@@ -68,11 +73,15 @@ impl ClusterConfig {
         let region = at.key("region").parse(topology).map(Region);
         let zones = at.key("availabilityZones").values(MAX_AVAILABILITY_ZONES, "availability zones", topology);
         let (mut export, mut ingress) = (ExportRule::read(&at.key("export")), IngressRanges::read(at));
-        if let ClusterSource::Addresses { ips, .. } = &source {
+        if source.has_addresses() || source == ClusterSource::Reader {
+            let subject =
+                if source.has_addresses() { "a cluster with `addresses`" } else { "a peer without `address`" };
             for name in ["export", "namespaces"] {
-                at.key(name).report_if(at.key(name).is_set(), "a cluster with `addresses` has no Services to select");
+                at.key(name).report_if(at.key(name).is_set(), format_args!("{subject} has no Services to select"));
             }
             export = ExportRule::Nothing;
+        }
+        if let ClusterSource::Addresses { ips, .. } = &source {
             ips.iter().for_each(|ip| ingress.permit(*ip));
         }
         let read_client = |item: Key<'a>| {
@@ -107,6 +116,7 @@ impl ClusterConfig {
             acme: None,
             mcs: false,
             hosts: false,
+            is_shared: false,
         }
     }
 
@@ -143,6 +153,16 @@ pub enum ExportRule {
 }
 
 impl ExportRule {
+    /// Reports whether the rule exports a Service without a ServiceExport.
+    pub fn selects(self, is_load_balancer: bool, is_annotated: bool) -> bool {
+        match self {
+            ExportRule::LoadBalancer => is_load_balancer,
+            ExportRule::Annotated => is_annotated,
+            ExportRule::ServiceExport | ExportRule::Nothing => false,
+            ExportRule::All => true,
+        }
+    }
+
     pub(super) fn read(at: &Key<'_>) -> ExportRule {
         use ExportRule::{All, Annotated, LoadBalancer, Nothing, ServiceExport};
         let rules = [
@@ -255,7 +275,10 @@ impl DistinctClusters {
         let Some(source) = source else { return ClusterSource::InCluster };
         // An empty list already has an error.
         let is_empty = source == ClusterSource::Addresses { ips: Vec::new(), hostnames: Vec::new() };
-        if !is_empty && let Some(first) = earlier_use(&mut self.sources, source.clone(), &at.path) {
+        if !is_empty
+            && source != ClusterSource::Reader
+            && let Some(first) = earlier_use(&mut self.sources, source.clone(), &at.path)
+        {
             at.report(format!("{first} already has the same source; list each cluster only once"));
         }
         source

@@ -20,8 +20,8 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::TsigSecret;
 use super::values::{is_not, quoted, suggestion};
+use super::{PeerKey, TsigSecret};
 use crate::dns::dnssec::ZoneKeys;
 use crate::dns::names::Name;
 use crate::model::{CookieSecrets, parse_duration, parse_seconds};
@@ -70,6 +70,8 @@ pub trait Machine {
     fn cookie_secrets(&self, file: Option<&Path>) -> Result<CookieSecrets, String>;
     /// Returns the secret of a TSIG key from a file.
     fn tsig_secret(&self, file: &Path) -> Result<TsigSecret, String>;
+    /// Returns the key for peers from a file.
+    fn peer_key(&self, file: &Path) -> Result<PeerKey, String>;
     /// Returns the DNSSEC keys of a zone from its file in `directory`.
     fn zone_keys(&self, directory: &Path, zone: &Name) -> Result<ZoneKeys, String>;
     /// Returns the number of available processor cores.

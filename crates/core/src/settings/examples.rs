@@ -26,6 +26,10 @@ impl Machine for AnyMachine {
         Err("no keys".to_owned())
     }
 
+    fn peer_key(&self, _: &Path) -> Result<super::PeerKey, String> {
+        Err("this machine has no files".to_owned())
+    }
+
     fn cores(&self) -> usize {
         1
     }
@@ -96,8 +100,9 @@ impl ZoneConfig {
 impl ClusterConfig {
     /// Returns a cluster that exports all its Services and has no location.
     pub fn named(name: &str) -> ClusterConfig {
-        static DEFAULTS: LazyLock<ClusterConfig> =
-            LazyLock::new(|| defaults(|at| ClusterConfig::read_all(std::slice::from_ref(at), None).remove(0)));
+        static DEFAULTS: LazyLock<ClusterConfig> = LazyLock::new(|| {
+            defaults(|at| ClusterConfig::read_all(std::slice::from_ref(at), None, &Default::default()).remove(0))
+        });
         let name = Label::parse(name).unwrap();
         ClusterConfig { name, location_from_nodes: false, export: ExportRule::All, ..DEFAULTS.clone() }
     }

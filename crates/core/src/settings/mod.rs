@@ -17,6 +17,7 @@ mod location_warning;
 mod name_servers;
 mod order;
 mod order_warning;
+mod peering;
 mod publish;
 mod registered;
 mod scope;
@@ -46,6 +47,8 @@ pub use self::location::{Database, LatencyConfig, LocationConfig, PlaceList};
 pub use self::location_warning::LocationWarning;
 pub use self::name_servers::NameServer;
 pub use self::order::{OrderEntry, TrafficOrder};
+use self::peering::Peers;
+pub use self::peering::{PeerIdentity, PeerKey, PeerLink, PeeringConfig};
 pub use self::publish::{ProviderRouting, PublishConfig};
 pub use self::registered::{ClusterSecrets, Credentials, Registration, RegistrationConflict};
 pub use self::scope::ClusterScope;
@@ -101,6 +104,8 @@ pub struct Config {
     pub health: Option<HealthConfig>,
     /// Cluster in which this instance runs.
     pub own_cluster: Option<ClusterId>,
+    /// Settings for serving the own cluster to peers; `None`: it is not served.
+    pub peering: Option<PeeringConfig>,
     /// Namespace of Signpost's own objects in all clusters.
     pub namespace: Label,
     /// Directory of the clusters' snapshots, which the next process reads at its start; `None`: no snapshots.
@@ -262,23 +267,27 @@ fn read_cookie_secrets(at: &Key<'_>) -> CookieSecrets {
 
 impl Config {
     /// Reads the configuration of `signpost serve`. A section is read before the sections that refer to it.
+    #[expect(clippy::too_many_lines, reason = "reads all sections in their order, and then lists them")]
     pub fn read(at: &Key<'_>) -> Config {
         let namespace = at.key("namespace").parse(Label::parse).unwrap_or_else(default_label);
         let health = at.section("health").map(|at| HealthConfig::read(&at));
         let votes = health.as_ref().filter(|health| health.quorum == QuorumConfig::Majority).map(|_| namespace.clone());
         let entries = at.key("clusters").list(MAX_CLUSTERS, "clusters");
-        let mut clusters = ClusterConfig::read_all(&entries, votes.as_ref());
+        let peers = Peers::read(&at.key("peering"), &entries);
+        let mut clusters = ClusterConfig::read_all(&entries, votes.as_ref(), &peers);
         let names = ClusterNames::new(&entries, at.key("clusterSecrets").is_set());
         let mut cluster_secrets =
             at.key("clusterSecrets").if_set().map(|at| ClusterSecrets::read(&at, &clusters, &names));
         let of_pod = clusters.iter().position(|cluster| cluster.source == ClusterSource::InCluster);
         let own = at.key("cluster").parse(|name| names.find(name)).or(of_pod.map(|at| ClusterId(at as u16)));
+        let own = peers.own_cluster(&at.key("cluster"), own, &clusters);
         at.key("health").key("quorum").report_if(
             votes.is_some() && clusters.iter().all(|cluster| cluster.vote_namespace.is_none()),
             "`majority` needs at least one voter: a cluster with an API server and without `voter: false`",
         );
         let latency = LatencyConfig::read(&at.key("location").key("latency"), own);
         let mut zones = ZoneConfig::read_all(&at.key("zones"), &names);
+        Peers::check_addresses(&entries, &zones);
         let publish = at.key("publish").if_set();
         let publish = publish.map(|at| PublishConfig::read(&at, &clusters, &names, &namespace, &zones));
         let acme = at.key("acme").if_set().map(|at| AcmeConfig::read(&at, &zones, &clusters, own));
@@ -291,6 +300,7 @@ impl Config {
         let [mcs, hosts] = [Schema::Mcs, Schema::Hosts].map(|schema| zones.iter().any(|zone| zone.schema == schema));
         for cluster in &mut clusters {
             (cluster.directive_namespace, cluster.mcs, cluster.hosts) = (directives.clone(), mcs, hosts);
+            cluster.is_shared = peers.serving.as_ref().is_some_and(|own| own.identity.cluster == cluster.name);
             cluster.acme = acme.as_ref().filter(|_| cluster.can_store_challenges()).map(|acme| AcmeStorage {
                 namespace: namespace.clone(),
                 names: acme.keys.iter().map(AcmeKey::config_map_name).collect(),
@@ -304,6 +314,9 @@ impl Config {
         let (admin, admin_hosts) = listeners.read_admin(&at.key("admin"), DEFAULT_ADMIN_PORT);
         if let Some(acme) = &acme {
             listeners.check_unused(acme.listen, &at.key("acme").key("listen"));
+        }
+        if let Some(peering) = &peers.serving {
+            listeners.check_unused(peering.address, &at.key("peering").key("address"));
         }
         let state = at.key("state");
         let config = Config {
@@ -322,6 +335,7 @@ impl Config {
             explain_to: at.key("explainTo").values(MAX_CIDRS, "CIDRs", cidr),
             health,
             own_cluster: own,
+            peering: peers.serving,
             namespace,
             state_directory: state.key("directory").checked_path(PathKind::OptionalDirectory, "the state directory"),
             query_log: at.section("queryLog").map(|at| QueryLogConfig::read(&at)),
@@ -402,6 +416,16 @@ impl Config {
     /// Returns the names of all clusters, in configuration order.
     pub fn cluster_names(&self) -> Vec<Label> {
         self.clusters.iter().map(|cluster| cluster.name.clone()).collect()
+    }
+
+    /// Returns the cluster that this instance serves to its peers.
+    pub fn shared_cluster(&self) -> Option<ClusterId> {
+        self.own_cluster.filter(|id| self.cluster(*id).is_shared)
+    }
+
+    /// Reports whether a cluster is read from a peer.
+    pub fn has_peers(&self) -> bool {
+        self.clusters.iter().any(|cluster| cluster.source.peer().is_some())
     }
 
     /// Returns the cluster for which this instance votes on health.

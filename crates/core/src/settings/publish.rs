@@ -55,8 +55,8 @@ impl Config {
     /// Turns the configuration into that of `signpost publish`, which has no listeners and publishes no aliases.
     pub fn for_publishing(mut self) -> Config {
         (self.is_publishing, self.listeners, self.exposed_listeners) = (true, Vec::new(), Vec::new());
-        self.acme = None;
-        self.clusters.iter_mut().for_each(|cluster| cluster.acme = None);
+        (self.acme, self.peering) = (None, None);
+        self.clusters.iter_mut().for_each(|cluster| (cluster.acme, cluster.is_shared) = (None, false));
         for zone in &mut self.zones {
             zone.hostnames = BalancerNameMode::Addresses;
             zone.services.values_mut().for_each(|service| service.hostnames = BalancerNameMode::Addresses);

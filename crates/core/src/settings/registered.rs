@@ -85,6 +85,8 @@ impl ClusterSecrets {
             hosts: false,
             listed: false,
         };
+        at.key("cluster")
+            .report_if(secrets.source.peer().is_some(), "peers do not serve Secrets; the cluster needs a `kubeconfig`");
         at.key("export").report_if(
             secrets.export == ExportRule::Nothing,
             "`none` is for clusters that only vote, and registered clusters cannot vote",
@@ -132,6 +134,7 @@ impl ClusterSecrets {
             acme: None,
             mcs: self.mcs,
             hosts: self.hosts,
+            is_shared: false,
         }
     }
 }

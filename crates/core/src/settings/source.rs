@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::ingress::published_address;
 use super::values::is_not;
-use super::{Credentials, Key, PathKind};
+use super::{Credentials, Key, PathKind, PeerLink};
 use crate::model::is_host_name;
 
 /// Maximum number of entries in the `addresses` of a cluster.
@@ -29,6 +29,10 @@ pub enum ClusterSource {
     InCluster,
     /// API server whose credentials come from a Secret that registers the cluster. `None`: the Secret is not read yet.
     Registered(Option<Credentials>),
+    /// Instances of Signpost in the cluster, which serve a reduced copy of its objects.
+    Peer(Box<PeerLink>),
+    /// Entry with `peer`, but without an address. Its instances only read other clusters, so it has no objects.
+    Reader,
     /// Fixed addresses outside of Kubernetes, such as those of a virtual machine or a CDN. There are no objects to read.
     Addresses {
         ips: Vec<IpAddr>,
@@ -39,12 +43,15 @@ pub enum ClusterSource {
 
 impl ClusterSource {
     /// Reads the source of a cluster from one of the keys `manifests`, `addresses`, `kubeconfig` and `inCluster`.
-    pub(super) fn read(at: &Key<'_>) -> Option<ClusterSource> {
+    /// `of_peer` is the source that follows from the key `peer`. It applies unless the API server is read directly.
+    pub(super) fn read(at: &Key<'_>, of_peer: Option<&ClusterSource>) -> Option<ClusterSource> {
         let directory = at.key("manifests").checked_path(PathKind::ReadableDirectory, "the manifest directory");
         let manifests = directory.map(|directory| ("manifests", ClusterSource::Manifests { directory }));
         let addresses = at.key("addresses").if_set().map(|at| ("addresses", ClusterSource::read_addresses(&at)));
-        let others = manifests.into_iter().chain(addresses).collect();
-        ClusterSource::read_one(at, others, "`manifests`, `addresses`, `kubeconfig` and `inCluster: true`")
+        let is_direct = at.key("kubeconfig").is_set() || at.key("inCluster").flag() == Some(true);
+        let peer = of_peer.filter(|_| !is_direct).map(|source| ("peer", source.clone()));
+        let others = manifests.into_iter().chain(addresses).chain(peer).collect();
+        ClusterSource::read_one(at, others, "`manifests`, `addresses`, `peer`, `kubeconfig` and `inCluster: true`")
     }
 
     fn read_addresses(at: &Key<'_>) -> ClusterSource {
@@ -86,7 +93,7 @@ impl ClusterSource {
     }
 
     /// Reads the key `kubeconfig`: a path, or a mapping with a path, a context or both.
-    fn read_kubeconfig(at: &Key<'_>) -> ClusterSource {
+    pub(super) fn read_kubeconfig(at: &Key<'_>) -> ClusterSource {
         let read_path = |at: &Key<'_>| at.checked_path(PathKind::ReadableFile, "the kubeconfig");
         if !at.is_mapping() {
             return ClusterSource::Kubeconfig { file: read_path(at), context: None };
@@ -97,13 +104,21 @@ impl ClusterSource {
         ClusterSource::Kubeconfig { file, context }
     }
 
-    /// Reports whether the objects come from an API server. Only such a cluster sends regular events, has nodes, can
-    /// hold votes, and has a controller that creates EndpointSlices.
+    /// Reports whether the objects come from an API server, directly or through a peer. Only such a cluster sends regular
+    /// events, has nodes, can hold votes, and has a controller that creates EndpointSlices.
     pub fn is_api_server(&self) -> bool {
         match self {
-            ClusterSource::Manifests { .. } | ClusterSource::Addresses { .. } => false,
-            ClusterSource::Kubeconfig { .. } | ClusterSource::InCluster | ClusterSource::Registered(_) => true,
+            ClusterSource::Manifests { .. } | ClusterSource::Addresses { .. } | ClusterSource::Reader => false,
+            ClusterSource::Kubeconfig { .. }
+            | ClusterSource::InCluster
+            | ClusterSource::Registered(_)
+            | ClusterSource::Peer(_) => true,
         }
+    }
+
+    /// Returns the link over which the cluster is read, if this instance does not reach its API server.
+    pub fn peer(&self) -> Option<&PeerLink> {
+        if let ClusterSource::Peer(link) = self { Some(link) } else { None }
     }
 
     /// Reports whether the cluster consists of fixed addresses.
@@ -118,7 +133,9 @@ impl ClusterSource {
             ClusterSource::Kubeconfig { .. }
             | ClusterSource::InCluster
             | ClusterSource::Registered(_)
-            | ClusterSource::Addresses { .. } => None,
+            | ClusterSource::Addresses { .. }
+            | ClusterSource::Peer(_)
+            | ClusterSource::Reader => None,
         }
     }
 }

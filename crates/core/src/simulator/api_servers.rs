@@ -47,7 +47,10 @@ impl Simulation {
     /// Writes a ballot with these votes on the targets into a cluster.
     pub fn write_votes(&mut self, cluster: usize, name: &str, votes: &[Vote]) {
         let (parts, _) = summarize_votes(self.targets.iter().map(|(_, address, _)| address).zip(votes.iter().copied()));
-        self.write_ballot(cluster, &Ballot { instance: name.into(), parts, latency: Default::default(), waits: None });
+        self.write_ballot(
+            cluster,
+            &Ballot { instance: name.into(), parts, latency: Default::default(), waits: None, directives: None },
+        );
     }
 
     /// Writes random ballots into a cluster, some of them in the name of its real instances.

@@ -81,8 +81,13 @@ impl MeasuringInstance {
 
     /// Passes a ballot of a replica in the cluster `from`.
     pub fn receive(&mut self, now: Moment, from: usize, replica: &str, report: Arc<LatencyReport>) {
-        let ballot =
-            Object::Ballot(Ballot { instance: replica.into(), parts: Arc::default(), latency: report, waits: None });
+        let ballot = Object::Ballot(Ballot {
+            instance: replica.into(),
+            parts: Arc::default(),
+            latency: report,
+            waits: None,
+            directives: None,
+        });
         self.handle(now, Event::ClusterUpdate(ClusterId(from as u16), Update::Apply(ballot)));
     }
 

@@ -120,7 +120,8 @@ impl TestMonitor {
     /// Applies a ballot with a vote on [`IP`].
     fn receive(&mut self, cluster: &str, instance: &str, vote: Vote) {
         let (parts, _) = summarize_votes([(&address_in_b(IP), vote)].into_iter());
-        let ballot = Ballot { instance: instance.into(), parts, latency: Arc::default(), waits: None };
+        let ballot =
+            Ballot { instance: instance.into(), parts, latency: Arc::default(), waits: None, directives: None };
         self.inner.apply_ballot(&label(cluster), ballot, self.now);
     }
 

@@ -7,8 +7,10 @@ use super::paths::GatewayPort;
 use super::{Address, HostObjects, MAX_GATEWAY_SERVICES, StoredKey, keys_at};
 use crate::index::cluster::ClusterObjects;
 use crate::index::packed::EntryKey;
-use crate::index::stored::{Readiness, StoredService};
-use crate::model::{Condition, Exposure, Gateway, GatewayAddresses, GatewayKey, Protocol, Reason, ServiceKey};
+use crate::index::stored::StoredService;
+use crate::model::{
+    Condition, Exposure, Gateway, GatewayAddresses, GatewayKey, Protocol, Readiness, Reason, ServiceKey,
+};
 use crate::pacing::paced;
 
 /// Maximum number of refused Gateways that the status of a cluster names.
@@ -27,8 +29,7 @@ pub(super) struct GatewayService<'a> {
 impl<'a> GatewayService<'a> {
     fn read(key: &'a ServiceKey, objects: &'a ClusterObjects) -> Option<GatewayService<'a>> {
         let entry = objects.entries.read(&EntryKey::new(key));
-        let is_known = entry.service.as_ref()?.has_selector || !entry.slices.is_empty();
-        let readiness = is_known.then(|| entry.readiness(objects.readiness_rules(key)));
+        let readiness = Some(entry.readiness(objects.readiness_rules(key))).filter(|own| !own.is_unmanaged);
         Some(GatewayService {
             key,
             stored: entry.service?,

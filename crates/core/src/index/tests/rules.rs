@@ -141,8 +141,9 @@ fn a_service_with_optional_slices_is_ready_if_the_cluster_has_no_slice() {
                 (0, "service c noselector", "c", "a ready | b ready | c ready", Some(30)),
                 (30, "tick", "", "a ready | b ready | c ready", None),
                 (31, "slice s a 10.1.0.1", "b", "a ready | b unready | c ready", None),
-                (32, "slice t c 10.1.0.1", "", "a ready | b unready | c ready", None),
-                (33, "slices: s a 10.1.0.1!", "a", "a unready | b unready | c ready", None),
+                // The pods of c become known, which matters if it is the Service of a gateway.
+                (32, "slice t c 10.1.0.1", "c", "a ready | b unready | c ready", None),
+                (33, "slices: s a 10.1.0.1!", "a c", "a unready | b unready | c ready", None),
                 (34, "slices:", "a b", "a ready | b ready | c ready", None),
             ],
         ),

@@ -1,0 +1,105 @@
+//! Peer source: reads the reduced copy of a cluster that the instances in this cluster serve. The module `peering` is the
+//! other end.
+
+mod client;
+mod decoder;
+pub mod format;
+pub mod tls;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use signpost_kube::{ErrorReason, shorten};
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+pub use self::client::{PeerClient, PeerStream};
+pub use self::decoder::StreamDecoder;
+use super::Feed;
+use super::status::SourceStatus;
+
+/// Subject of the [condition](super::conditions::Conditions::set_error) that says why the link is down.
+const LINK: &str = "its peer";
+/// First pause before a new connection. It is short, because the load balancer may have a replica that works.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
+
+/// Reason why a link is down.
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
+pub struct LinkError {
+    pub reason: ErrorReason,
+    text: String,
+}
+
+impl LinkError {
+    fn new(reason: ErrorReason, text: impl Into<String>) -> LinkError {
+        LinkError { reason, text: text.into() }
+    }
+
+    fn invalid(error: impl ToString) -> LinkError {
+        LinkError::new(ErrorReason::Protocol, format!("its stream is invalid: {}", shorten(&error.to_string())))
+    }
+}
+
+/// Returns why the link of the source with this `status` is down; `None` if it is up, or if the source is no peer.
+pub fn link_problem(status: &SourceStatus) -> Option<String> {
+    status.conditions().errors().find(|(subject, _)| *subject == LINK).map(|(_, text)| text.to_owned())
+}
+
+/// Reads the peer until `feed.stop` is cancelled. `feed.relist.notify_one()` causes a new request.
+pub async fn run(client: PeerClient, feed: Feed) {
+    feed.stop.run_until_cancelled(follow(&client, &feed)).await;
+}
+
+async fn follow(client: &PeerClient, feed: &Feed) {
+    let (cluster, address, status) = (&feed.config.name, &client.link.address, &feed.status);
+    // The status keeps the UID and the versions of a snapshot, but forgets those of an earlier source.
+    status.take_restored_sync_point();
+    status.start_source();
+    status.conditions().set_error(LINK, Some(format!("{address}: not connected yet")));
+    let (mut decoder, mut pause, mut logged) = (StreamDecoder::new(feed), MIN_PAUSE, BTreeSet::new());
+    loop {
+        let start = Instant::now();
+        let Err(error) = read_stream(client, feed, &mut decoder).await else {
+            status.count_relist();
+            continue;
+        };
+        if decoder.is_listed() && start.elapsed() > MAX_PAUSE {
+            (pause, logged) = (MIN_PAUSE, BTreeSet::new());
+        }
+        status.count_error(error.reason);
+        status.conditions().set_error(LINK, Some(format!("{address}: {error}")));
+        // Each restart of a replica ends a stream. If no other replica answers, the next error is logged.
+        if error.reason != ErrorReason::Gone && logged.insert(error.reason) {
+            warn!(%cluster, %address, reason = error.reason.label(), error = error.text, "cannot read the peer, retrying");
+        }
+        sleep(pause).await;
+        pause = (2 * pause).min(MAX_PAUSE);
+    }
+}
+
+/// Reads one stream until it fails, or until the index needs new lists.
+async fn read_stream(client: &PeerClient, feed: &Feed, decoder: &mut StreamDecoder<'_>) -> Result<(), LinkError> {
+    let mut stream = client.open(decoder.start_stream()).await?;
+    loop {
+        let was_listed = decoder.is_listed();
+        let block = tokio::select! {
+            block = stream.next_block() => block?,
+            () = feed.relist.notified(), if was_listed => return Ok(()),
+        };
+        let mut updates = Vec::new();
+        let result = decoder.decode(&block, &mut updates);
+        for update in updates {
+            // The queue is only closed while the process ends.
+            let _ = feed.updates.send((feed.cluster.clone(), update)).await;
+        }
+        result?;
+        if decoder.is_listed() && !was_listed {
+            feed.status.conditions().set_error(LINK, None);
+            info!(cluster = %feed.config.name, address = %client.link.address, "reading the peer");
+        }
+        // Other clusters share this thread, and received blocks need no wait.
+        tokio::task::coop::consume_budget().await;
+    }
+}

@@ -1,0 +1,153 @@
+//! Connection to a peer, with its one request.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use h2::RecvStream;
+use signpost_core::model::Label;
+use signpost_core::settings::{PeerIdentity, PeerLink};
+use signpost_kube::{AccessError, ErrorReason, shorten};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::LinkError;
+use super::format::{KindVersions, MAX_CATCH_UP, MAX_HEADER_SIZE, PATH, REQUEST_HEADER, StreamRequest, unpack};
+use super::tls::{PinnedKeys, is_own_key_rejected};
+
+/// Time without data after which a connection counts as broken. It covers three lost heartbeats.
+const MAX_SILENCE: Duration = Duration::from_secs(4);
+/// Time between the attempts to connect to the addresses of a name (RFC 8305 section 5).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// Maximum number of unread octets. A ballot cannot overtake them, so the window is small.
+const WINDOW: u32 = 256 << 10;
+
+/// Settings for reading one cluster from its peer.
+pub struct PeerClient {
+    cluster: Label,
+    pub(super) link: PeerLink,
+    identity: PeerIdentity,
+}
+
+/// Body of a peer's response. Dropping it closes the connection.
+pub struct PeerStream {
+    body: RecvStream,
+    received: BytesMut,
+    /// Task that drives the connection. `body` reports its errors.
+    _connection: AbortOnDropHandle<Result<(), h2::Error>>,
+}
+
+impl PeerClient {
+    /// Prepares the link to `cluster`. Fails if this instance has no key.
+    pub fn new(cluster: &Label, link: &PeerLink) -> Result<PeerClient, AccessError> {
+        let identity = link.identity.clone().ok_or_else(|| AccessError::NoPeerKey { cluster: cluster.to_string() })?;
+        Ok(PeerClient { cluster: cluster.clone(), link: link.clone(), identity })
+    }
+
+    /// Requests a stream whose data is at least as new as `versions`.
+    pub async fn open(&self, versions: KindVersions) -> Result<PeerStream, LinkError> {
+        let socket = within(MAX_SILENCE, "a connection", self.connect()).await??;
+        let socket = within(MAX_SILENCE, "the TLS handshake", self.authenticate(socket)).await??;
+        let response = within(MAX_CATCH_UP + MAX_SILENCE, "the response", self.request(socket, versions)).await?;
+        // In TLS 1.3, the client's handshake ends before the server has checked its key.
+        let (status, mut stream) = response.map_err(|error| {
+            let PeerIdentity { cluster, key } = &self.identity;
+            let text =
+                format!("it rejects this instance's key {}; add that to `peer.keys` of {cluster} there", key.public);
+            if is_own_key_rejected(&error) { LinkError::new(ErrorReason::Unauthorized, text) } else { lost(error) }
+        })?;
+        let reason = match status {
+            200 => return Ok(stream),
+            403 => ErrorReason::Identity,
+            429 => ErrorReason::Throttled,
+            503 => ErrorReason::Server,
+            _ => ErrorReason::Status,
+        };
+        let text = shorten(&String::from_utf8_lossy(&stream.next_data().await.unwrap_or_default()));
+        Err(LinkError::new(reason, format!("status {status}: {text}")))
+    }
+
+    async fn connect(&self) -> Result<TcpStream, LinkError> {
+        let connect = async {
+            let attempt = |(n, address)| {
+                Box::pin(async move {
+                    sleep(ATTEMPT_DELAY * n).await;
+                    TcpStream::connect(address).await
+                })
+            };
+            let attempts = Vec::from_iter((0_u32..).zip(lookup_host(&self.link.address).await?).map(attempt));
+            if attempts.is_empty() {
+                return Err(std::io::Error::other("the name has no address"));
+            }
+            let (socket, _) = futures::future::select_ok(attempts).await?;
+            socket.set_nodelay(true).map(|()| socket)
+        };
+        connect.await.map_err(|error| LinkError::new(ErrorReason::Connect, format!("connection failed: {error}")))
+    }
+
+    async fn authenticate(&self, socket: TcpStream) -> Result<TlsStream<TcpStream>, LinkError> {
+        let failed = |text| LinkError::new(ErrorReason::Tls, text);
+        let name = ServerName::try_from(self.link.host().to_owned()).map_err(|error| failed(error.to_string()))?;
+        let keys = PinnedKeys::new(self.link.keys.clone());
+        keys.connector(&self.identity.key).connect(name, socket).await.map_err(|error| match keys.rejected() {
+            Some(key) => failed(format!("its key {key:.60} is not in `peer.keys` of {}", self.cluster)),
+            None if error.kind() == std::io::ErrorKind::InvalidData => {
+                failed(format!("TLS error: {error}; check the address, and that no proxy ends TLS"))
+            }
+            None => lost(error),
+        })
+    }
+
+    async fn request(
+        &self,
+        socket: TlsStream<TcpStream>,
+        versions: KindVersions,
+    ) -> Result<(u16, PeerStream), h2::Error> {
+        let mut builder = h2::client::Builder::new();
+        builder.initial_window_size(WINDOW).initial_connection_window_size(WINDOW);
+        builder.enable_push(false).max_header_list_size(MAX_HEADER_SIZE);
+        let (mut sender, connection) = builder.handshake::<_, Bytes>(socket).await?;
+        let parameters =
+            StreamRequest { cluster: self.cluster.clone(), reader: self.identity.cluster.clone(), versions };
+        let request = http::Request::get(format!("https://{}{PATH}", self.cluster))
+            .header(REQUEST_HEADER, serde_json::json!(parameters).to_string())
+            .body(())
+            .expect("labels and numbers are valid in a request");
+        let (response, _) = sender.send_request(request, true)?;
+        let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
+        let (head, body) = response.await?.into_parts();
+        Ok((head.status.as_u16(), PeerStream { body, received: BytesMut::new(), _connection }))
+    }
+}
+
+impl PeerStream {
+    /// Returns the lines of the next block.
+    pub async fn next_block(&mut self) -> Result<Vec<u8>, LinkError> {
+        loop {
+            if let Some(lines) = unpack(&mut self.received).map_err(LinkError::invalid)? {
+                return Ok(lines);
+            }
+            let data = self.next_data().await?;
+            self.received.extend_from_slice(&data);
+        }
+    }
+
+    async fn next_data(&mut self) -> Result<Bytes, LinkError> {
+        let data = within(MAX_SILENCE, "a heartbeat", self.body.data()).await?;
+        let data = data.ok_or_else(|| LinkError::new(ErrorReason::Gone, "it has ended the stream"))?.map_err(lost)?;
+        self.body.flow_control().release_capacity(data.len()).map_err(lost)?;
+        Ok(data)
+    }
+}
+
+async fn within<T>(limit: Duration, subject: &str, work: impl Future<Output = T>) -> Result<T, LinkError> {
+    timeout(limit, work)
+        .await
+        .map_err(|_| LinkError::new(ErrorReason::Timeout, format!("timeout while waiting for {subject}")))
+}
+
+fn lost(error: impl ToString) -> LinkError {
+    LinkError::new(ErrorReason::Connect, format!("connection lost: {}", shorten(&error.to_string())))
+}

@@ -1,0 +1,247 @@
+//! Decoder that turns the lines of a peer's stream into updates.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use serde_json::json;
+use signpost_core::index::{ObjectKey, ObjectKind, Requirement, Update};
+use signpost_core::model::health::Ballot;
+use signpost_core::model::{AvailabilityZone, ClusterPlace, Moment, Region};
+use signpost_core::pacing::yield_if_due;
+use signpost_core::settings::MAX_AVAILABILITY_ZONES;
+use signpost_core::settings::values::topology;
+use signpost_kube::{ErrorReason, shorten};
+use tracing::warn;
+
+use super::LinkError;
+use super::format::{ClusterFacts, KindState, KindVersions, MAX_KNOWN_BALLOTS, StreamLine};
+use crate::source::Feed;
+use crate::source::convert::{self, Converted};
+use crate::source::lists::{KindList, ProblemLog};
+use crate::source::raw::JsonObject;
+
+/// Maximum size of the annotations of one ballot in octets. It is the limit of an API server.
+const MAX_ANNOTATIONS_SIZE: usize = 8 * Ballot::MAX_SIZE;
+
+/// State of reading the streams of one cluster. It records contacts, versions and problems in the feed's status.
+pub struct StreamDecoder<'a> {
+    feed: &'a Feed,
+    /// Kinds of which the index may have objects. Only a complete list replaces them.
+    known_kinds: BTreeSet<ObjectKind>,
+    problems: ProblemLog,
+    stream: StreamState,
+}
+
+#[derive(Default)]
+struct StreamState {
+    is_identified: bool,
+    is_listed: bool,
+    /// Lists that have not ended. If the stream ends first, they change nothing.
+    lists: BTreeMap<ObjectKind, (KindState, KindList)>,
+    /// Last ballots, the oldest first.
+    ballots: VecDeque<KnownBallot>,
+}
+
+#[derive(Default)]
+struct KnownBallot {
+    instance: String,
+    annotations: BTreeMap<String, String>,
+    /// Result of the annotations; `None` if they are invalid.
+    update: Option<Update>,
+}
+
+impl<'a> StreamDecoder<'a> {
+    pub fn new(feed: &'a Feed) -> StreamDecoder<'a> {
+        let known_kinds = ObjectKind::ALL.into_iter().filter(|kind| feed.status.is_inherited(*kind)).collect();
+        StreamDecoder { feed, known_kinds, problems: ProblemLog::default(), stream: StreamState::default() }
+    }
+
+    /// Forgets the previous stream. Returns the versions for the next request.
+    pub fn start_stream(&mut self) -> KindVersions {
+        self.stream = StreamState::default();
+        let versions = self.feed.status.sync_point().resource_versions.into_iter();
+        let versions = versions.filter(|((_, namespace), _)| namespace.is_none());
+        versions.filter_map(|((kind, _), text)| Some((kind.label().to_owned(), text.parse().ok()?))).collect()
+    }
+
+    /// Reports whether the first lists of the current stream are complete.
+    pub fn is_listed(&self) -> bool {
+        self.stream.is_listed
+    }
+
+    /// Appends the updates in the lines of one block. After an error, the stream must end; earlier updates are still valid.
+    pub fn decode(&mut self, block: &[u8], updates: &mut Vec<Update>) -> Result<(), LinkError> {
+        for line in block.split_inclusive(|octet| *octet == b'\n') {
+            if let Some(line) = StreamLine::decode(line).map_err(LinkError::invalid)? {
+                self.apply(line, updates)?;
+            }
+            yield_if_due();
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, line: StreamLine, updates: &mut Vec<Update>) -> Result<(), LinkError> {
+        let Feed { config, status, .. } = self.feed;
+        let read_kind = |label: &str| ObjectKind::from_label(label).filter(|kind| kind.is_read_from(config));
+        match line {
+            StreamLine::Cluster(facts) => self.identify(facts)?,
+            _ if !self.stream.is_identified => {
+                return Err(LinkError::invalid("the first line does not name the cluster"));
+            }
+            StreamLine::Versions(versions) => {
+                for (kind, version) in
+                    versions.iter().filter_map(|(label, version)| read_kind(label).zip(Some(version)))
+                {
+                    status.set_resource_version(kind, None, &version.to_string());
+                }
+            }
+            StreamLine::Lists(states) => {
+                // An older version of Signpost does not know all kinds.
+                let default = (!self.stream.is_listed).then_some(KindState::NotRead);
+                let list = |kind: ObjectKind| {
+                    Some((kind, (states.get(kind.label()).copied().or(default)?, KindList::default())))
+                };
+                self.stream.lists = config.kinds().into_iter().filter_map(list).collect();
+            }
+            StreamLine::Listed {} => {
+                for (kind, (state, list)) in std::mem::take(&mut self.stream.lists) {
+                    updates.extend(self.finish_list(kind, state, list));
+                }
+                self.stream.is_listed = true;
+            }
+            StreamLine::Put { kind, key, object } => {
+                if let Some(kind) = read_kind(&kind) {
+                    let line = object.as_ref().map(|json| json.get());
+                    updates.extend(self.receive(kind, convert::from_reduced(kind, checked(key)?, line, config)));
+                }
+            }
+            StreamLine::Delete { kind, key } => {
+                if let Some(kind) = read_kind(&kind) {
+                    updates.extend(self.receive(kind, Converted::Ignored(checked(key)?)));
+                }
+            }
+            StreamLine::Ballot { .. } if !ObjectKind::Lease.is_read_from(config) => {}
+            StreamLine::Ballot { instance, changes } => updates.extend(self.receive_ballot(instance, changes)?),
+            StreamLine::Heartbeat { .. } if !self.stream.is_listed => {}
+            StreamLine::Heartbeat { contact_age_ms } => {
+                status.record_contact(Moment(status.now().0.saturating_sub(Duration::from_millis(contact_age_ms))));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the name and the UID of the cluster, and applies its other facts.
+    ///
+    /// The UID is not compared with those of other clusters. Each peer knows them all, and could lock out their owners.
+    fn identify(&mut self, facts: ClusterFacts) -> Result<(), LinkError> {
+        let Feed { config, status, discovered, .. } = self.feed;
+        let refused = |text| Err(LinkError::new(ErrorReason::Identity, text));
+        if facts.name != config.name {
+            return refused(format!("it sends the cluster {}, but its key belongs to {}", facts.name, config.name));
+        }
+        if let Some(uid) = facts.uid.as_deref().map(shorten) {
+            if let Some(known) = status.cluster_uid().filter(|known| *known != uid) {
+                return refused(format!(
+                    "it runs in another cluster (UID {uid}, expected {known}); to accept that, change the cluster's entry \
+                     and reload, or delete its snapshot and restart"
+                ));
+            }
+            status.set_cluster_uid(&uid);
+        }
+        let zones = facts.availability_zones.iter().take(MAX_AVAILABILITY_ZONES).filter_map(|zone| topology(zone).ok());
+        let availability_zones = Vec::from_iter(zones.map(AvailabilityZone));
+        let region = facts.region.and_then(|region| topology(&region).ok()).map(Region);
+        // A replica that has just started may not know its location yet.
+        if config.location_from_nodes && (region.is_some() || !availability_zones.is_empty()) {
+            discovered.set(&config.name, ClusterPlace { region, availability_zones });
+        }
+        status.held_by_peer.store(facts.held_readiness, Relaxed);
+        self.stream.is_identified = true;
+        Ok(())
+    }
+
+    /// Adds an object to the open list of its kind, or else returns its update.
+    fn receive(&mut self, kind: ObjectKind, converted: Converted) -> Option<Update> {
+        self.problems.report(kind, &converted, self.feed);
+        match self.stream.lists.get_mut(&kind) {
+            Some((_, list)) if list.is_full(kind, &self.feed.limits) => {}
+            Some((_, list)) => list.add(kind, converted),
+            None => {
+                self.feed.status.conditions().update(kind, &converted);
+                return converted.into_update(kind);
+            }
+        }
+        None
+    }
+
+    /// Returns the update for a list. One that is not complete only lets a cluster without objects of its kind sync.
+    fn finish_list(&mut self, kind: ObjectKind, state: KindState, mut list: KindList) -> Option<Update> {
+        let (status, is_known) = (&self.feed.status, self.known_kinds.contains(&kind));
+        let problem = match state {
+            KindState::Listed | KindState::NotInstalled | KindState::NotFound => None,
+            KindState::NotRead => Some("its peer does not read them; give both the same configuration"),
+            KindState::Refused => Some("its peer cannot list them; the status there shows why"),
+        };
+        // The cluster of another team has no TSIG secrets, and therefore no updates.
+        let is_optional = kind.spec().requirement == Requirement::Optional || kind == ObjectKind::AcmeUpdates;
+        let shown = problem.filter(|_| is_known || !is_optional);
+        if let Some(error) = shown.filter(|_| !status.is_forbidden(kind)) {
+            warn!(cluster = %self.feed.config.name, kind = kind.plural(), error, "list not available, keeping the last objects");
+        }
+        status.conditions().set_error(kind.plural(), shown.map(str::to_owned));
+        if problem.is_some() {
+            status.set_forbidden(kind)
+        } else {
+            status.set_missing(kind, state != KindState::Listed)
+        }
+        if state.is_complete() {
+            self.known_kinds.insert(kind);
+            status.count_list();
+        } else if is_known {
+            return None;
+        }
+        status.conditions().replace(kind, &mut list.conditions);
+        Some(Update::Reset { kind, objects: list.objects, keep: list.keep })
+    }
+
+    fn receive_ballot(
+        &mut self,
+        instance: String,
+        changes: BTreeMap<String, String>,
+    ) -> Result<Option<Update>, LinkError> {
+        checked(ObjectKey { namespace: "".into(), name: instance.as_str().into() })?;
+        let ballots = &mut self.stream.ballots;
+        let known = ballots.iter().position(|known| known.instance == instance).and_then(|at| ballots.remove(at));
+        let mut ballot = known.unwrap_or(KnownBallot { instance, ..KnownBallot::default() });
+        if !changes.is_empty() {
+            ballot.annotations.extend(changes);
+            if ballot.annotations.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>()
+                > MAX_ANNOTATIONS_SIZE
+            {
+                return Err(LinkError::invalid(format_args!(
+                    "a ballot exceeds the limit of {MAX_ANNOTATIONS_SIZE} octets"
+                )));
+            }
+            let namespace = &self.feed.config.vote_namespace;
+            let lease = json!({"metadata": {"name": ballot.instance, "namespace": namespace, "annotations": ballot.annotations}});
+            let converted = convert::from_json(ObjectKind::Lease, JsonObject::Parsed(&lease), &self.feed.config);
+            self.problems.report(ObjectKind::Lease, &converted, self.feed);
+            ballot.update = converted.into_update(ObjectKind::Lease);
+        }
+        let update = ballot.update.clone();
+        ballots.push_back(ballot);
+        if ballots.len() > MAX_KNOWN_BALLOTS {
+            ballots.pop_front();
+        }
+        Ok(update)
+    }
+}
+
+fn checked(key: ObjectKey) -> Result<ObjectKey, LinkError> {
+    if convert::is_valid_key(&key) {
+        Ok(key)
+    } else {
+        Err(LinkError::invalid(format_args!("{key} is no name of an object")))
+    }
+}
