@@ -42,7 +42,8 @@ impl SourceProgress {
                 (0, _) if status.is_missing(kind) => KindState::NotFound,
                 _ if status.is_missing(kind) => KindState::NotInstalled,
                 (0, None) => return Err(NOT_LISTED),
-                (0, Some(_)) | (_, Some(ErrorReason::Forbidden)) => KindState::Refused,
+                (0, Some(_)) => KindState::Failed,
+                (_, Some(ErrorReason::Forbidden)) => KindState::Refused,
                 _ => KindState::Listed,
             };
             let versions = versions.iter().filter(|((other, _), _)| *other == kind);

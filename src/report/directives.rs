@@ -50,6 +50,7 @@ pub struct ClusterDirectives {
     pub is_applied: bool,
     /// Voters whose ballots do not confirm these directives. It is empty without peers, because all instances then read the
     /// API server that has stored them.
+    #[serde(default)]
     pub lagging_voters: Vec<String>,
 }
 

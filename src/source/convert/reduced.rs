@@ -17,6 +17,7 @@ use signpost_core::model::{
 };
 use signpost_core::settings::ClusterConfig;
 use signpost_core::table::missing_export;
+use signpost_core::text::clip;
 
 use super::controllers::MAX_ALB_PORTS;
 use super::fields::{TTL_SECONDS, class_name, is_unusable, subdomain};
@@ -32,8 +33,8 @@ use super::{
 use crate::files::snapshot::SnapshotLine;
 use crate::source::raw::JsonObject;
 
-/// Maximum length of the text of a probe. Its path and host name have their own limits.
-const MAX_PROBE_LENGTH: usize = 4096;
+/// Maximum length in octets of a probe, and of a directive's reason and author.
+const MAX_TEXT_LENGTH: usize = 4096;
 
 type Checked = Result<(), Reason>;
 
@@ -62,6 +63,13 @@ pub fn from_reduced(kind: ObjectKind, key: ObjectKey, line: Option<&str>, cluste
     }
     match decode(kind, &key, line) {
         Ok(Object::Service(service)) => select_service(service, key, cluster),
+        Ok(Object::Directive(key, own)) => {
+            let [reason, author] = [&own.reason, &own.author].map(|text| clip(text, MAX_TEXT_LENGTH).into());
+            Converted::Object {
+                object: Object::Directive(key, Directive { reason, author, ..own }),
+                omitted: Vec::new(),
+            }
+        }
         Ok(object) => Converted::Object { object, omitted: Vec::new() },
         Err(problem) => Converted::Malformed { key: Some(key), problem },
     }
@@ -219,7 +227,7 @@ fn check_conditions<const N: usize>(conditions: [&Condition; N]) -> Checked {
 
 fn check_annotations(annotations: &RouteAnnotations) -> Checked {
     let RouteAnnotations { overrides, probe, target, is_excluded: _, excluded_hosts } = annotations;
-    let is_valid = |text: &str| text.len() <= MAX_PROBE_LENGTH && ProbeSpec::parse_for_route(text).is_ok();
+    let is_valid = |text: &str| text.len() <= MAX_TEXT_LENGTH && ProbeSpec::parse_for_route(text).is_ok();
     require("probe", probe.as_deref().is_none_or(is_valid))?;
     check_length("excludedHosts", excluded_hosts.len(), MAX_HOSTS)?;
     check_addresses("target", target).and(check_overrides(overrides))

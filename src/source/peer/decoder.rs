@@ -28,7 +28,7 @@ const MAX_ANNOTATIONS_SIZE: usize = 8 * Ballot::MAX_SIZE;
 pub struct StreamDecoder<'a> {
     feed: &'a Feed,
     /// Kinds of which the index may have objects. Only a complete list replaces them.
-    known_kinds: BTreeSet<ObjectKind>,
+    filled_kinds: BTreeSet<ObjectKind>,
     problems: ProblemLog,
     stream: StreamState,
 }
@@ -37,6 +37,10 @@ pub struct StreamDecoder<'a> {
 struct StreamState {
     is_identified: bool,
     is_listed: bool,
+    /// Kinds whose objects stay although the sender lacks them.
+    kept_kinds: BTreeSet<ObjectKind>,
+    /// Kinds whose problem was logged.
+    logged_kinds: BTreeSet<ObjectKind>,
     /// Lists that have not ended. If the stream ends first, they change nothing.
     lists: BTreeMap<ObjectKind, (KindState, KindList)>,
     /// Last ballots, the oldest first.
@@ -53,8 +57,8 @@ struct KnownBallot {
 
 impl<'a> StreamDecoder<'a> {
     pub fn new(feed: &'a Feed) -> StreamDecoder<'a> {
-        let known_kinds = ObjectKind::ALL.into_iter().filter(|kind| feed.status.is_inherited(*kind)).collect();
-        StreamDecoder { feed, known_kinds, problems: ProblemLog::default(), stream: StreamState::default() }
+        let filled_kinds = ObjectKind::ALL.into_iter().filter(|kind| feed.status.is_inherited(*kind)).collect();
+        StreamDecoder { feed, filled_kinds, problems: ProblemLog::default(), stream: StreamState::default() }
     }
 
     /// Forgets the previous stream. Returns the versions for the next request.
@@ -104,12 +108,7 @@ impl<'a> StreamDecoder<'a> {
                 };
                 self.stream.lists = config.kinds().into_iter().filter_map(list).collect();
             }
-            StreamLine::Listed {} => {
-                for (kind, (state, list)) in std::mem::take(&mut self.stream.lists) {
-                    updates.extend(self.finish_list(kind, state, list));
-                }
-                self.stream.is_listed = true;
-            }
+            StreamLine::Listed {} => self.finish_lists(updates)?,
             StreamLine::Put { kind, key, object } => {
                 if let Some(kind) = read_kind(&kind) {
                     let line = object.as_ref().map(|json| json.get());
@@ -169,25 +168,64 @@ impl<'a> StreamDecoder<'a> {
             Some((_, list)) => list.add(kind, converted),
             None => {
                 self.feed.status.conditions().update(kind, &converted);
+                self.filled_kinds.extend(matches!(converted, Converted::Object { .. }).then_some(kind));
                 return converted.into_update(kind);
             }
         }
         None
     }
 
-    /// Returns the update for a list. One that is not complete only lets a cluster without objects of its kind sync.
-    fn finish_list(&mut self, kind: ObjectKind, state: KindState, mut list: KindList) -> Option<Update> {
-        let (status, is_known) = (&self.feed.status, self.known_kinds.contains(&kind));
+    /// Appends the updates for the open lists. One that is not complete only lets a cluster without objects of its kind sync.
+    fn finish_lists(&mut self, updates: &mut Vec<Update>) -> Result<(), LinkError> {
+        let (mut lists, has_kept_services) = (std::mem::take(&mut self.stream.lists), self.keeps_services());
+        lists.retain(|&kind, (state, _)| {
+            self.report_state(kind, *state);
+            let is_kept = !state.is_complete() && self.filled_kinds.contains(&kind);
+            if is_kept {
+                self.stream.kept_kinds.insert(kind)
+            } else {
+                self.stream.kept_kinds.remove(&kind)
+            };
+            !is_kept && *state != KindState::Failed
+        });
+        for (kind, (_, KindList { objects, keep, mut conditions })) in lists {
+            self.feed.status.count_list();
+            self.feed.status.conditions().replace(kind, &mut conditions);
+            let is_empty = objects.is_empty() && keep.is_empty();
+            if ObjectKind::CORE.contains(&kind) && self.keeps_services() {
+                updates.extend(objects.into_iter().map(Update::Apply));
+            } else {
+                self.filled_kinds.remove(&kind);
+                updates.push(Update::Reset { kind, objects, keep });
+            }
+            self.filled_kinds.extend((!is_empty).then_some(kind));
+        }
+        self.stream.is_listed = true;
+        match has_kept_services && !self.keeps_services() {
+            true => Err(LinkError::new(ErrorReason::Gone, "requesting the complete list of Services")),
+            false => Ok(()),
+        }
+    }
+
+    /// Reports whether the sender's list may lack Services, because it does not know the objects that need them.
+    fn keeps_services(&self) -> bool {
+        let names_services =
+            |kind: &ObjectKind| kind.spec().requirement == Requirement::Hosts || *kind == ObjectKind::ServiceExport;
+        self.stream.kept_kinds.iter().any(names_services)
+    }
+
+    fn report_state(&mut self, kind: ObjectKind, state: KindState) {
+        let Feed { config, status, .. } = self.feed;
         let problem = match state {
             KindState::Listed | KindState::NotInstalled | KindState::NotFound => None,
             KindState::NotRead => Some("its peer does not read them; give both the same configuration"),
-            KindState::Refused => Some("its peer cannot list them; the status there shows why"),
+            KindState::Refused | KindState::Failed => Some("its peer cannot list them; the status there shows why"),
         };
         // The cluster of another team has no TSIG secrets, and therefore no updates.
         let is_optional = kind.spec().requirement == Requirement::Optional || kind == ObjectKind::AcmeUpdates;
-        let shown = problem.filter(|_| is_known || !is_optional);
-        if let Some(error) = shown.filter(|_| !status.is_forbidden(kind)) {
-            warn!(cluster = %self.feed.config.name, kind = kind.plural(), error, "list not available, keeping the last objects");
+        let shown = problem.filter(|_| !is_optional || state == KindState::Failed || self.filled_kinds.contains(&kind));
+        if let Some(error) = shown.filter(|_| self.stream.logged_kinds.insert(kind)) {
+            warn!(cluster = %config.name, kind = kind.plural(), error, "list not available, keeping the last objects");
         }
         status.conditions().set_error(kind.plural(), shown.map(str::to_owned));
         if problem.is_some() {
@@ -195,14 +233,6 @@ impl<'a> StreamDecoder<'a> {
         } else {
             status.set_missing(kind, state != KindState::Listed)
         }
-        if state.is_complete() {
-            self.known_kinds.insert(kind);
-            status.count_list();
-        } else if is_known {
-            return None;
-        }
-        status.conditions().replace(kind, &mut list.conditions);
-        Some(Update::Reset { kind, objects: list.objects, keep: list.keep })
     }
 
     fn receive_ballot(

@@ -100,8 +100,11 @@ pub enum KindState {
     NotInstalled,
     /// The sender's configuration does not need the kind.
     NotRead,
-    #[serde(other)]
+    /// The sender may not list the kind.
     Refused,
+    /// All lists have failed with an error that the sender does not accept as the absence of the kind.
+    #[serde(other)]
+    Failed,
 }
 
 impl KindState {
