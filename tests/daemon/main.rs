@@ -20,6 +20,7 @@ mod location_files;
 mod mcs;
 mod metrics;
 mod not_ready;
+mod peers;
 mod publish;
 mod rate_limit;
 mod reload;

@@ -1,7 +1,7 @@
 //! Federations, queries and complete answers, as data in `cases/*.yaml`.
 //!
-//! Each case runs over UDP and TCP, and with the objects of the clusters from three sources: a directory of
-//! manifests, JSON as in the lists of an API server, and a real API server.
+//! Each case runs over UDP and TCP, and with the objects of the clusters from four sources: a directory of
+//! manifests, JSON as in the lists of an API server, a peer, and a real API server.
 
 mod response;
 mod signed;
@@ -184,6 +184,8 @@ enum ObjectSource<'a> {
     Manifests,
     /// JSON as in the lists of an API server.
     Json,
+    /// Stream of a peer that has read the JSON.
+    Peer,
     ApiServer(&'a ApiServer),
 }
 
@@ -242,6 +244,15 @@ impl CaseFederation {
             let objects = match source {
                 ObjectSource::Manifests => self.read_manifests(config, id),
                 ObjectSource::Json => convert_json(config, id, &cluster.manifests),
+                ObjectSource::Peer => {
+                    let sender = crate::peers::new_control(control.config(), &loaded.zones);
+                    crate::peers::pass_through(
+                        sender,
+                        id,
+                        convert_json(config, id, &cluster.manifests),
+                        Moment(OBJECT_AGE),
+                    )
+                }
                 ObjectSource::ApiServer(server) => server.list_objects(config, id, &cluster.manifests),
             };
             control.set_objects(id, objects);
@@ -484,6 +495,11 @@ fn check_response(case: &Case, test: &mut TestResponder, transport: Transport) -
 #[test]
 fn cases_from_manifests_and_json() {
     run_cases(&[("manifests", ObjectSource::Manifests), ("JSON", ObjectSource::Json)]);
+}
+
+#[test]
+fn cases_from_a_peer() {
+    run_cases(&[("peer", ObjectSource::Peer)]);
 }
 
 #[test]

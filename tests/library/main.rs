@@ -6,5 +6,6 @@ mod config;
 mod credential_plugins;
 mod hostile_cluster;
 mod kube_source;
+mod peers;
 mod test_source;
 mod tidy;

@@ -18,6 +18,7 @@ pub mod frames;
 pub mod gateway;
 pub mod helper_process;
 pub mod namespace;
+pub mod peers;
 pub mod process;
 pub mod protobuf;
 pub mod proxy;

@@ -12,13 +12,15 @@ pub struct PausableProxy {
 }
 
 struct Shared {
-    upstream: SocketAddr,
     state: Mutex<State>,
     changed: Condvar,
 }
 
 struct State {
     mode: Mode,
+    upstream: SocketAddr,
+    /// Number of forwarded octets in both directions.
+    octets: usize,
     /// Client side and server side of each connection. They are closed with the proxy.
     streams: Vec<TcpStream>,
 }
@@ -35,11 +37,26 @@ impl PausableProxy {
     pub fn start(upstream: SocketAddr) -> PausableProxy {
         let listener = TcpListener::bind("127.0.0.1:0").expect("127.0.0.1 has a free port");
         let address = listener.local_addr().expect("a bound socket has an address");
-        let state = Mutex::new(State { mode: Mode::Forwarding, streams: Vec::new() });
-        let shared = Arc::new(Shared { upstream, state, changed: Condvar::new() });
+        let state = Mutex::new(State { mode: Mode::Forwarding, upstream, octets: 0, streams: Vec::new() });
+        let shared = Arc::new(Shared { state, changed: Condvar::new() });
         let accepting = Arc::clone(&shared);
         thread::spawn(move || accepting.accept(&listener));
         PausableProxy { address, shared }
+    }
+
+    /// Forwards new connections to another server, like a load balancer.
+    pub fn redirect(&self, upstream: SocketAddr) {
+        self.shared.lock().upstream = upstream;
+    }
+
+    /// Closes all connections.
+    pub fn disconnect(&self) {
+        self.shared.lock().close_streams();
+    }
+
+    /// Returns the number of octets that were forwarded in both directions.
+    pub fn octets(&self) -> usize {
+        self.shared.lock().octets
     }
 
     pub fn pause(&self) {
@@ -55,11 +72,15 @@ impl PausableProxy {
 impl Drop for PausableProxy {
     fn drop(&mut self) {
         self.shared.set(Mode::Stopped);
-        for stream in self.shared.lock().streams.drain(..) {
-            let _ = stream.shutdown(Shutdown::Both);
-        }
+        self.shared.lock().close_streams();
         // Wakes the accepting thread, which then ends.
         let _ = TcpStream::connect(self.address);
+    }
+}
+
+impl State {
+    fn close_streams(&mut self) {
+        self.streams.drain(..).for_each(|stream| _ = stream.shutdown(Shutdown::Both));
     }
 }
 
@@ -95,11 +116,13 @@ impl Shared {
         if !self.wait_until_forwarding() {
             return None;
         }
-        let server = TcpStream::connect(self.upstream).ok()?;
+        let upstream = self.lock().upstream;
+        let server = TcpStream::connect(upstream).ok()?;
+        server.set_nodelay(true).and(client.set_nodelay(true)).ok()?;
         let (from_server, to_client) = (server.try_clone().ok()?, client.try_clone().ok()?);
         {
             let mut state = self.lock();
-            if state.mode == Mode::Stopped {
+            if state.mode == Mode::Stopped || state.upstream != upstream {
                 return None;
             }
             state.streams.extend([client.try_clone().ok()?, server.try_clone().ok()?]);
@@ -117,6 +140,7 @@ impl Shared {
             if !self.wait_until_forwarding() {
                 return;
             }
+            self.lock().octets += read;
             if read == 0 || to.write_all(&buffer[..read]).is_err() {
                 let _ = to.shutdown(Shutdown::Write);
                 return;

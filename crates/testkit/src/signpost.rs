@@ -94,6 +94,8 @@ pub struct MemberCluster {
 pub enum MemberSource {
     Kubeconfig(PathBuf),
     Manifests(PathBuf),
+    /// Peer with this public key. Without an address, it only reads.
+    Peer(Option<SocketAddr>, String),
 }
 
 impl Setup {
@@ -167,6 +169,11 @@ clusters:
         for member in &self.clusters {
             let source = match &member.source {
                 MemberSource::Kubeconfig(file) => format!("kubeconfig: {{file: '{}'}}", file.display()),
+                MemberSource::Peer(Some(address), key) => format!("peer: {{address: '{address}', keys: [{key}]}}"),
+                MemberSource::Peer(None, key) => {
+                    text += &format!("- {{name: {}, peer: {{keys: [{key}]}}}}\n", member.name);
+                    continue;
+                }
                 MemberSource::Manifests(directory) => format!("manifests: '{}'", directory.display()),
             };
             let namespaces = match member.namespaces.as_slice() {

@@ -1,0 +1,426 @@
+//! Peers with scripted API servers: keys, replicas and broken links. tests/clusters/peers.rs has real clusters.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use signpost_testkit::dig::Dig;
+use signpost_testkit::peers::PeerKeys;
+use signpost_testkit::proxy::PausableProxy;
+use signpost_testkit::scripted_api::{ApiRequest, ObjectKind, ScriptedApi, ScriptedFault};
+use signpost_testkit::signpost::{MemberSource, Ports, Setup, Signpost, ZONE, http_get, metric};
+use signpost_testkit::{application, assert_holds, check_equal, free_port, loopback, wait_for};
+
+const DEADLINE: Duration = Duration::from_secs(90);
+const LINK_UP: &str = "signpost_peer_link_up{cluster=\"cluster-1\"}";
+const HOSTS_ZONE: &str =
+    "- {name: example.com, schema: hosts, claims: [{suffix: shop.example.com, namespaces: [shop]}]}\n";
+
+/// `cluster-1` with its API server and its load balancer, and the keys of this cluster and of its reader.
+struct Pair {
+    api: ScriptedApi,
+    balancer: PausableProxy,
+    keys: PeerKeys,
+    runtime: tokio::runtime::Runtime,
+}
+
+impl Pair {
+    /// Starts an API server with the Service `shop/web` at 104.16.1.1.
+    fn new() -> Pair {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let api = runtime.block_on(ScriptedApi::start());
+        put_service(&api, "shop", 1, true);
+        Pair { api, balancer: PausableProxy::start(loopback(1)), keys: PeerKeys::default(), runtime }
+    }
+
+    fn kubeconfig(&self, api: &ScriptedApi) -> std::path::PathBuf {
+        let file = self.keys.path(&api.address.to_string());
+        fs::write(&file, api.kubeconfig("good")).unwrap();
+        file
+    }
+
+    /// Starts a replica that reads `api`, and gives it the new connections of the load balancer.
+    fn replica_of(&self, api: &ScriptedApi, configure: impl FnOnce(&mut Setup)) -> (Signpost, SocketAddr) {
+        let address = loopback(free_port());
+        let mut setup = self.keys.setup(address, Some(&self.kubeconfig(api)));
+        configure(&mut setup);
+        let replica = Signpost::start(&setup);
+        self.balancer.redirect(address);
+        (replica, address)
+    }
+
+    fn replica(&self, configure: impl FnOnce(&mut Setup)) -> Signpost {
+        self.replica_of(&self.api, configure).0
+    }
+
+    fn reader(&self, configure: impl FnOnce(&mut Setup)) -> Signpost {
+        let mut setup = Setup { sync_wait: Duration::ZERO, ..self.keys.setup(self.balancer.address, None) };
+        configure(&mut setup);
+        Signpost::start(&setup)
+    }
+
+    /// Starts a replica and a reader with the same settings, and waits for the first answer of the reader.
+    fn both(&self, configure: impl Fn(&mut Setup)) -> (Signpost, Signpost) {
+        let (replica, reader) = (self.replica(&configure), self.reader(&configure));
+        expect_address(&reader, 1);
+        (replica, reader)
+    }
+
+    fn with_state(&self, name: &str) -> impl Fn(&mut Setup) + use<> {
+        let section = format!("state: {{directory: {:?}}}\n", self.keys.path(name));
+        move |setup| setup.sections += &section
+    }
+}
+
+/// Stores the objects of an application. A key of `changes` adds or changes an object.
+fn put(api: &ScriptedApi, name: &str, address: &str, changes: Value) {
+    for object in application::objects(name, address, changes.as_object().unwrap()) {
+        let kind = ObjectKind::ALL.into_iter().find(|kind| object["kind"] == kind.name()).unwrap();
+        api.put(kind, object);
+    }
+}
+
+fn put_service(api: &ScriptedApi, namespace: &str, octet: u8, is_ready: bool) {
+    let slice = json!({"endpoints": {"conditions": {"ready": is_ready}}});
+    let changes = json!({"gateway": null, "route": null, "service": null, "loadBalancer": {}, "slice": slice});
+    put(api, namespace, &format!("104.16.1.{octet}"), changes);
+}
+
+/// Returns the RCODE and the records of the answer for a name, or for the Service `web` in a namespace.
+fn answer(signpost: &Signpost, name: &str) -> Result<String, String> {
+    let name = if name.contains('.') { name.to_owned() } else { format!("web.{name}.{ZONE}") };
+    let reply = Dig::at(signpost.ports.external).query(&name, "A")?;
+    Ok(format!("{} {};", reply.status, reply.answer.join(";")))
+}
+
+fn contains(text: String, part: &str) -> Result<(), String> {
+    if text.contains(part) { Ok(()) } else { Err(text) }
+}
+
+fn has_address(signpost: &Signpost, octet: u8) -> Result<(), String> {
+    contains(answer(signpost, "shop")?, &format!("104.16.1.{octet};"))
+}
+
+fn expect_address(signpost: &Signpost, octet: u8) {
+    wait_for("the address", DEADLINE, || has_address(signpost, octet));
+}
+
+fn expect_answer(signpost: &Signpost, name: &str, part: &str) {
+    wait_for(part, DEADLINE, || contains(answer(signpost, name)?, part));
+}
+
+fn expect_output(signpost: &Signpost, command: &[&str], part: &str) {
+    wait_for(part, DEADLINE, || contains(signpost.run_with_status(command).1, part));
+}
+
+fn expect_status(signpost: &Signpost, part: &str) {
+    expect_output(signpost, &["status"], part);
+}
+
+fn expect_log(signpost: &Signpost, part: &str) {
+    wait_for(part, DEADLINE, || contains(fs::read_to_string(signpost.log_file()).unwrap(), part));
+}
+
+fn expect_metric(signpost: &Signpost, name: &str, value: f64) {
+    let metrics = || http_get(signpost.ports.admin, "/metrics").unwrap_or_default();
+    wait_for(name, DEADLINE, || check_equal(metric(&metrics(), name), Some(value)));
+}
+
+fn edit(signpost: &Signpost, from: &str, to: &str) {
+    let text = fs::read_to_string(signpost.config()).unwrap();
+    assert!(text.contains(from), "{from} is not in\n{text}");
+    fs::write(signpost.config(), text.replace(from, to)).unwrap();
+}
+
+fn reconfigure(signpost: &Signpost, from: &str, to: &str) {
+    edit(signpost, from, to);
+    signpost.reload();
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn keys_can_be_rotated_and_a_removed_or_unknown_one_gets_nothing() {
+    let pair = Pair::new();
+    let ((replica, reader), [first, second, third]) = (pair.both(|_| {}), [1, 2, 3].map(|n| pair.keys.public(n)));
+    expect_output(&reader, &["diagnose"], "answers, with data from");
+
+    reconfigure(&replica, &second, "");
+    put_service(&pair.api, "shop", 2, true);
+    expect_log(&replica, "the stream to cluster-2 ends, because its key was removed");
+    expect_log(&replica, &format!("no cluster has the key {second}"));
+    let rejected = format!("it rejects this instance's key {second}; add that to `peer.keys` of cluster-2 there");
+    for command in [&["status"][..], &["diagnose"], &["explain", &format!("web.shop.{ZONE}")]] {
+        expect_output(&reader, command, &rejected);
+    }
+    expect_metric(&reader, LINK_UP, 0.0);
+    has_address(&reader, 1).unwrap();
+    reconfigure(&replica, "keys: []", &format!("keys: [{second}]"));
+    expect_address(&reader, 2);
+    expect_metric(&reader, LINK_UP, 1.0);
+
+    reconfigure(&reader, &first, &third);
+    put_service(&pair.api, "shop", 3, true);
+    expect_status(&reader, &format!("its key {first} is not in `peer.keys` of cluster-1"));
+    expect_log(&replica, &format!("it rejects this instance's key {first}"));
+    has_address(&reader, 2).unwrap();
+    edit(&replica, &first, &format!("{first}, {third}"));
+    reconfigure(&replica, "1.key", "3.key");
+    expect_address(&reader, 3);
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn a_peer_with_the_name_of_another_cluster_gets_nothing_and_changes_nothing() {
+    let pair = Pair::new();
+    for (renamed, message) in [
+        (0, "cluster-2 asks for the cluster other, but this address and key belong to cluster-1"),
+        (1, "the reader calls itself other, but cluster-1 lists its key for cluster-2"),
+    ] {
+        let (replica, reader) =
+            (pair.replica(|_| {}), pair.reader(|setup| setup.clusters[renamed].name = "other".into()));
+        expect_log(&replica, message);
+        expect_status(&reader, message);
+        assert!(has_address(&reader, 1).is_err());
+    }
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn strangers_get_nothing_and_displace_no_stream() {
+    let pair = Pair::new();
+    let ((replica, address), reader) = (pair.replica_of(&pair.api, |_| {}), pair.reader(|_| {}));
+    expect_address(&reader, 1);
+    let connect = |address| (0..300).map(move |_| TcpStream::connect(address).unwrap());
+    let _idle = Vec::from_iter(connect(address).chain(connect(replica.ports.external).take(50)));
+    let (mut stranger, mut response) = (TcpStream::connect(address).unwrap(), Vec::new());
+    stranger.write_all(b"GET /v1/cluster HTTP/1.1\r\n\r\n").unwrap();
+    stranger.read_to_end(&mut response).unwrap();
+    assert_eq!((response.len(), response[0]), (7, 21), "expected only a TLS alert");
+    put_service(&pair.api, "shop", 2, true);
+    expect_address(&reader, 2);
+    assert!(!reader.log().contains("connection lost"));
+    expect_address(&pair.reader(|_| {}), 2);
+    expect_metric(&replica, "signpost_peer_streams{cluster=\"cluster-2\"}", 1.0);
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn a_replica_serves_only_what_it_has_listed_and_gives_way_if_it_loses_its_api_server() {
+    let pair = Pair::new();
+    pair.replica(pair.with_state("replica")).stop();
+    pair.api.set_frozen(true);
+    let (replica, reader) = (pair.replica(pair.with_state("replica")), pair.reader(|_| {}));
+    expect_address(&replica, 1);
+    expect_status(&reader, "status 503: this replica ");
+    assert!(has_address(&reader, 1).is_err());
+    pair.api.set_frozen(false);
+    expect_address(&reader, 1);
+
+    let reachable = pair.runtime.block_on(ScriptedApi::start());
+    put_service(&reachable, "shop", 2, true);
+    let _sibling = pair.replica_of(&reachable, |_| {});
+    pair.api.set_frozen(true);
+    expect_address(&reader, 2);
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn older_data_never_replaces_newer_data_unless_a_backup_was_restored() {
+    let pair = Pair::new();
+    let (_replica, reader) = pair.both(|_| {});
+    put_service(&pair.api, "shop", 2, true);
+    expect_address(&reader, 2);
+
+    // The same history in a second API server, but the sibling's watch misses the last change.
+    let lagging = pair.runtime.block_on(ScriptedApi::start());
+    put_service(&lagging, "shop", 1, true);
+    lagging.add_fault(ApiRequest::Watch(ObjectKind::Service), ScriptedFault::WatchThenHang(Vec::new()));
+    let (sibling, _) = pair.replica_of(&lagging, |_| {});
+    put_service(&lagging, "shop", 2, true);
+    pair.balancer.disconnect();
+    expect_log(&sibling, "serving a peer");
+    assert_holds("the newer address", Duration::from_secs(1), || has_address(&reader, 2));
+
+    let restored = pair.runtime.block_on(ScriptedApi::start());
+    put_service(&restored, "shop", 3, true);
+    let _replica = pair.replica_of(&restored, |_| {});
+    sibling.stop();
+    expect_address(&reader, 3);
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn a_second_cluster_with_the_key_is_refused_until_the_entry_changes() {
+    let pair = Pair::new();
+    let (_replica, reader) = (pair.replica(|_| {}), pair.reader(pair.with_state("reader")));
+    expect_address(&reader, 1);
+    reader.stop();
+    let other = pair.runtime.block_on(ScriptedApi::start());
+    other.set_uid("uid-2");
+    put_service(&other, "shop", 2, true);
+    let ((_clone, address), reader) = (pair.replica_of(&other, |_| {}), pair.reader(pair.with_state("reader")));
+    expect_status(&reader, "it runs in another cluster (UID uid-2, expected uid-1)");
+    has_address(&reader, 1).unwrap();
+    reconfigure(&reader, &pair.balancer.address.to_string(), &format!("localhost:{}", address.port()));
+    expect_address(&reader, 2);
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn instances_without_snapshots_do_not_wait_for_each_other() {
+    let (pair, addresses) = (Pair::new(), [(); 2].map(|()| loopback(free_port())));
+    let other = pair.runtime.block_on(ScriptedApi::start());
+    put_service(&other, "blog", 2, true);
+    let instances = [(1, &pair.api), (2, &other)].map(|(own, api)| {
+        let sources = [1, 2].map(|n| MemberSource::Peer(Some(addresses[n - 1]), pair.keys.public(n)));
+        let sections = pair.keys.section(own, Some((addresses[own - 1], &pair.kubeconfig(api))));
+        let setup = Setup { sections, sync_wait: Duration::from_secs(600), ..Setup::new(sources.into()) };
+        let [external, internal, admin] = [(); 3].map(|()| loopback(free_port()));
+        Signpost::spawn(&setup, Ports { external, internal, admin }, None)
+    });
+    expect_answer(&instances[0], "blog", "104.16.1.2");
+    expect_address(&instances[1], 1);
+    edit(&instances[0], &addresses[1].to_string(), &format!("peer.{ZONE}:8057"));
+    expect_output(&instances[0], &["check"], &format!("clusters[1].peer.address: the name is in the zone {ZONE}"));
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn a_sender_that_cannot_list_a_kind_deletes_nothing() {
+    let (pair, kinds) = (Pair::new(), [ObjectKind::Ingress, ObjectKind::Directive]);
+    let data = json!({"action": "drain", "service": "shop/other", "reason": "new rack"});
+    let drain = json!({"kind": "ConfigMap", "metadata": {"namespace": "signpost"}, "data": data});
+    let backend = json!({"spec": {"defaultBackend": {"service": {"name": "b"}}, "rules": [{"host": "$HOST"}]}});
+    put(
+        &pair.api,
+        "shop",
+        "104.16.1.9",
+        json!({"ingress": backend, "service": null, "service/b": {}, "slice/b": {}, "other": drain}),
+    );
+    kinds.into_iter().for_each(|kind| pair.api.set_installed(kind, true));
+    let configure = |setup: &mut Setup| {
+        setup.zone_settings += HOSTS_ZONE;
+        setup.sections += "directives: true\n";
+    };
+    let (replica, reader) = pair.both(configure);
+    let expect_objects = |problem| {
+        expect_status(&reader, problem);
+        expect_status(&reader, "new rack");
+        expect_answer(&reader, "shop.example.com", "104.16.1.9");
+        let explanation = reader.run_command(&["explain", "shop.example.com"]).unwrap();
+        assert!(!explanation.contains("no ready endpoint"), "{explanation}");
+    };
+    expect_objects("synced, peer");
+    replica.stop();
+    let without_zone = pair.replica(|_| {});
+    expect_objects("its peer does not read them");
+    without_zone.stop();
+    kinds.into_iter().for_each(|kind| pair.api.set_forbidden(kind, true));
+    let _replica = pair.replica(configure);
+    expect_objects("cannot read Ingresses, directives: its peer cannot list them");
+    pair.api.delete(ObjectKind::Ingress, "shop", "web");
+    kinds.into_iter().for_each(|kind| pair.api.set_forbidden(kind, false));
+    expect_answer(&reader, "shop.example.com", "NXDOMAIN");
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn a_peer_takes_no_name_range_or_ttl_beyond_its_limits() {
+    let pair = Pair::new();
+    put_service(&pair.api, "bank", 2, true);
+    let annotations = json!({"signpost.dev/ttl": "86400", "signpost.dev/hostname": "$HOST, bank.example.com"});
+    let balancer = json!({
+        "metadata": {"annotations": annotations},
+        "status": {"loadBalancer": {"ingress": [{"ip": "$ADDRESS"}, {"ip": "104.17.0.1"}]}},
+    });
+    put(&pair.api, "shop", "104.16.1.1", json!({"service": null, "loadBalancer": balancer}));
+    let replica = pair.replica(|setup| setup.zone_settings += &HOSTS_ZONE.replace("suffix: shop.", "suffix: "));
+    reconfigure(&replica, "ttl: 180", "ttl: 86400");
+    let reader = pair.reader(|setup| {
+        setup.zone_settings += HOSTS_ZONE;
+        setup.clusters[0].namespaces = vec!["shop".into()];
+    });
+    reconfigure(&reader, "export: ", "globalIngressCidrs: [104.16.1.0/24], export: ");
+    expect_answer(&replica, "shop", "86400 IN A 104.17.0.1");
+    expect_answer(&reader, "shop.example.com", "104.16.1.1");
+    assert_eq!(answer(&reader, "shop"), Ok(format!("NOERROR web.shop.{ZONE}. 180 IN A 104.16.1.1;")));
+    for name in ["bank", "bank.example.com"] {
+        expect_answer(&replica, name, "104.16.1.");
+        expect_answer(&reader, name, "NXDOMAIN");
+    }
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn mass_losses_and_the_location_reach_the_reader() {
+    let (pair, namespaces) = (Pair::new(), Vec::from_iter((0..12).map(|n| format!("n{n}"))));
+    pair.api.set_nodes(&[("eu-west-1", "eu-west-1a")]);
+    namespaces.iter().for_each(|namespace| put_service(&pair.api, namespace, 2, true));
+    let (replica, reader) = pair.both(|setup| setup.clusters[0].region.clear());
+    expect_status(&reader, "eu-west-1 eu-west-1a");
+    namespaces.iter().for_each(|namespace| put_service(&pair.api, namespace, 2, false));
+    expect_status(&reader, "12 services became unready at once");
+
+    // A new replica cannot know that these Services have existed.
+    replica.stop();
+    namespaces.iter().for_each(|namespace| _ = pair.api.delete(ObjectKind::Service, namespace, "web"));
+    let _replica = pair.replica(|_| {});
+    expect_status(&reader, "12 deleted Services stay in use");
+    expect_answer(&reader, "n0", "104.16.1.2");
+    expect_answer(&reader, "n0", "NXDOMAIN");
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn answers_equal_those_from_the_api_server_after_random_changes_and_cut_links() {
+    let pair = Pair::new();
+    let replicas = [(); 2].map(|()| pair.replica_of(&pair.api, |_| {}));
+    let (direct, reader) = (&replicas[0].0, pair.reader(|_| {}));
+    let mut random = signpost_core::random::Random::new(getrandom::u64().unwrap());
+    for round in 0..8 {
+        if round == 1 {
+            pair.balancer.pause();
+            expect_log(&reader, "timeout while waiting for");
+        }
+        for _ in 0..20 {
+            let namespace = format!("n{}", random.below(4));
+            put_service(&pair.api, &namespace, random.below(200) as u8, random.below(3) > 0);
+            match random.below(12) {
+                0..=2 => _ = pair.api.delete(ObjectKind::Service, &namespace, "web"),
+                3 => pair.balancer.disconnect(),
+                n => pair.balancer.redirect(replicas[n as usize % 2].1),
+            }
+        }
+        pair.balancer.resume();
+        put_service(&pair.api, "shop", 10 + round, true);
+        expect_address(direct, 10 + round);
+        for namespace in ["shop", "n0", "n1", "n2", "n3"] {
+            wait_for("equal answers", DEADLINE, || {
+                check_equal(answer(&reader, namespace)?, answer(direct, namespace)?)
+            });
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn a_running_federation_moves_from_kubeconfigs_to_peers() {
+    let (pair, address) = (Pair::new(), loopback(free_port()));
+    let (file, [first, second]) = (pair.kubeconfig(&pair.api), [1, 2].map(|n| pair.keys.public(n)));
+    let instances = [(); 2].map(|()| Signpost::start(&Setup::new(vec![MemberSource::Kubeconfig(file.clone())])));
+    for (own, instance) in (1..).zip(&instances) {
+        let section = pair.keys.section(own, Some((address, &file)));
+        let peers =
+            format!(", peer: {{address: '{address}', keys: [{first}]}}}}\n- {{name: b, peer: {{keys: [{second}]}}}}");
+        reconfigure(instance, "loadBalancer}\n", &format!("loadBalancer{peers}\n{section}"));
+    }
+    for instance in &instances {
+        reconfigure(instance, &format!("kubeconfig: {{file: '{}'}}, ", file.display()), "");
+        has_address(instance, 1).unwrap();
+    }
+    put_service(&pair.api, "shop", 2, true);
+    expect_address(&instances[1], 2);
+    expect_metric(&instances[1], LINK_UP, 1.0);
+}
