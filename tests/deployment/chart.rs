@@ -2,6 +2,7 @@
 //! are rejected with a reason. A linter checks the rendered objects.
 
 mod linter;
+mod peers;
 mod publish;
 
 use std::collections::{BTreeMap, BTreeSet};

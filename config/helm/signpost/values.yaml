@@ -8,12 +8,12 @@
 #   public: the Internet. The instances have the external view, and a Service of type LoadBalancer with
 #     externalTrafficPolicy: Local.
 #   publish: none. The instances write DNSEndpoint objects for ExternalDNS to the namespace of the release, and have no
-#     Service. They read all clusters with kubeconfigs. config/helm/publish.yaml is an example.
+#     Service. They read all clusters with kubeconfigs or from peers. config/helm/publish.yaml is an example.
 mode: stub
 
 # Name of the cluster in config.clusters in which this release runs. The instances read it with their own service
 # account instead of a kubeconfig, so the same values suit all clusters. Default: "", which means the cluster with
-# `inCluster: true`. Not possible in the mode publish.
+# `inCluster: true`. In the mode publish, the cluster must have `peer`.
 cluster: ""
 
 # Content of signpost.yaml, see config/reference.yaml. A change replaces the Pods. These keys have defaults
@@ -25,6 +25,7 @@ cluster: ""
 #   internalMode of each zone: nearest for the mode stub.
 #   health.quorum: local for the mode publish, else majority.
 #   namespace: the namespace of the release. Use the same one in all clusters.
+#   peering: always set by the chart if the cluster of this release has `peer`. The port is 8057.
 #   publish.cluster: for the mode publish, an added entry signpost-publish of `clusters` with the account of the Pods.
 config:
   # At least one zone and one cluster are required.
@@ -43,6 +44,22 @@ files: {}
 # Optional Secret with the kubeconfigs of the other clusters, one key for each. They are mounted in
 # /etc/signpost-kubeconfigs.
 kubeconfigsSecret: signpost-kubeconfigs
+
+# Settings that apply if the cluster of this release has `peer` in config.clusters (docs/peers.md).
+peer:
+  # Secret with the file of `signpost keys peer` under the key peer.key. Another name replaces the Pods.
+  secret: signpost-peer
+  # Service signpost-peer of type LoadBalancer. A cluster without `peer.address` and the mode publish have none.
+  service:
+    # Set it to false for the second release in a namespace.
+    create: true
+    annotations:
+      # Signpost would probe this load balancer like that of an application.
+      signpost.dev/probe: none
+    # Default: "", which means the cluster's default.
+    loadBalancerClass: ""
+    # Networks from which the peers connect. Default: all.
+    loadBalancerSourceRanges: []
 
 # Secret with the files of `signpost keys`. If a zone has the key `dnssec`, it is mounted in /etc/signpost-keys.
 keysSecret: signpost-keys

@@ -27,18 +27,46 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 {{ include "signpost.chartLabels" . }}
 {{- end }}
 
+{{/* Role of this release's cluster among peers: "member" with `peer.address`, "reader" without, and "" without `peer`. */}}
+{{- define "signpost.peerRole" -}}
+{{- range .Values.config.clusters -}}
+  {{- if and .peer (or .inCluster (eq (toString .name) (toString $.Values.cluster))) -}}
+    {{- ternary "reader" "member" (empty .peer.address) -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* Text that is not empty if the Pods have a port for peers. */}}
+{{- define "signpost.servesPeers" -}}
+{{ if and (eq (include "signpost.peerRole" .) "member") (ne .Values.mode "publish") }}true{{ end }}
+{{- end }}
+
 {{/* Content of signpost.yaml: the value `config`, with defaults that match the Pods. */}}
 {{- define "signpost.config" -}}
 {{- $config := deepCopy .Values.config -}}
 {{- $own := "" -}}
+{{- $role := include "signpost.peerRole" . -}}
+{{- $onlyReads := false -}}
 {{- range $config.clusters -}}
   {{- if eq (toString .name) (toString $.Values.cluster) -}}
-    {{- $_ := set (unset . "kubeconfig") "inCluster" true -}}
+    {{- $onlyReads = and (eq $role "reader") (not .kubeconfig) (not .inCluster) -}}
+    {{- if $onlyReads -}}
+      {{- $own = .name -}}
+      {{- $_ := set $config "cluster" .name -}}
+    {{- else -}}
+      {{- $_ := set (unset . "kubeconfig") "inCluster" true -}}
+    {{- end -}}
+  {{- end -}}
+  {{- if and (not $role) (.peer).address (not .kubeconfig) -}}
+    {{- fail (printf "cluster: to read the peer %q, set this value to the entry of config.clusters that has this release's key in `peer.keys`" (toString .name)) -}}
   {{- end -}}
   {{- if .inCluster -}}{{- $own = .name -}}{{- end -}}
 {{- end -}}
 {{- if and .Values.cluster (ne (toString $own) (toString .Values.cluster)) -}}
   {{- fail (printf "cluster: %q is not in config.clusters, or another cluster has `inCluster: true`" (toString .Values.cluster)) -}}
+{{- end -}}
+{{- if $role -}}
+  {{- $_ := set $config "peering" (dict "key" "/etc/signpost-peer/peer.key" "address" "0.0.0.0:8057") -}}
 {{- end -}}
 {{- range $index, $zone := $config.zones -}}
   {{- with $zone.file -}}
@@ -51,10 +79,15 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
   {{- end -}}
 {{- end -}}
 {{- if eq .Values.mode "publish" -}}
-  {{- if $own -}}
+  {{- $publish := default dict $config.publish -}}
+  {{- if eq $role "member" -}}
+    {{- /* With a default, the same values would start a writer with its own Lease in each cluster. */ -}}
+    {{- if ne (toString $publish.cluster) (toString $own) -}}
+      {{- fail (printf "config.publish.cluster: with peers, it must name the cluster of this release, %q" (toString $own)) -}}
+    {{- end -}}
+  {{- else if and $own (not $onlyReads) -}}
     {{- fail (printf "config.clusters: in the mode publish, the Pods may not read their own cluster; give %q a kubeconfig" (toString $own)) -}}
   {{- end -}}
-  {{- $publish := default dict $config.publish -}}
   {{- if not $publish.cluster -}}
     {{- $hub := dict "name" "signpost-publish" "inCluster" true "export" "none" "voter" false -}}
     {{- $_ := set $config "clusters" (append $config.clusters $hub) -}}

@@ -125,6 +125,11 @@ spec:
               protocol: TCP
             {{- end }}
             {{- end }}
+            {{- if include "signpost.servesPeers" . }}
+            - name: peer
+              containerPort: 8057
+              protocol: TCP
+            {{- end }}
             - name: admin
               containerPort: 8055
               protocol: TCP
@@ -164,6 +169,11 @@ spec:
               mountPath: /etc/signpost-keys
               readOnly: true
             {{- end }}
+            {{- if include "signpost.peerRole" . }}
+            - name: peer-key
+              mountPath: /etc/signpost-peer
+              readOnly: true
+            {{- end }}
             - name: state
               mountPath: /var/lib/signpost
             {{- if .Values.tls.transports }}
@@ -185,6 +195,12 @@ spec:
         - name: keys
           secret:
             secretName: {{ .Values.keysSecret }}
+            defaultMode: 288 # 0440
+        {{- end }}
+        {{- if include "signpost.peerRole" . }}
+        - name: peer-key
+          secret:
+            secretName: {{ .Values.peer.secret }}
             defaultMode: 288 # 0440
         {{- end }}
         # Snapshots survive a restart of the container, but not of the Pod.

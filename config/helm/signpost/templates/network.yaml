@@ -39,6 +39,12 @@ spec:
           protocol: TCP
     {{- end }}
     {{- end }}
+    {{- if include "signpost.servesPeers" . }}
+    # Peers prove their keys. Their addresses are not visible behind the load balancer.
+    - ports:
+        - port: peer
+          protocol: TCP
+    {{- end }}
     {{- with .Values.networkPolicy.monitoringNamespace }}
     - from:
         - namespaceSelector:

@@ -44,4 +44,31 @@ subjects:
   - kind: ServiceAccount
     name: signpost-publish
     namespace: {{ .Release.Namespace }}
+{{- if eq (include "signpost.peerRole" .) "member" }}
+{{- $roles := list (list "ClusterRole" "signpost" "reader") (list "Role" "signpost" "reader") }}
+{{- if eq (toString (.Values.config.health).quorum) "majority" }}
+{{- $roles = append $roles (list "Role" "signpost-voter" "voter") }}
+{{- end }}
+{{- range $roles }}
+---
+# With peers, the Pods read their own cluster. The role belongs to the release that serves this cluster to its peers.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ first . }}Binding
+metadata:
+  name: signpost-publish-{{ last . }}
+  {{- if eq (first .) "Role" }}
+  namespace: {{ $.Release.Namespace }}
+  {{- end }}
+  labels:
+    {{- include "signpost.chartLabels" $ | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: {{ first . }}
+  name: {{ index . 1 }}
+subjects:
+  - kind: ServiceAccount
+    name: signpost-publish
+    namespace: {{ $.Release.Namespace }}
+{{- end }}
+{{- end }}
 {{- end }}
