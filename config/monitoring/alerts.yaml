@@ -40,6 +40,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has had no contact with {{ $labels.cluster }} for {{ $value | humanizeDuration }}. Its answers may be old."
           runbook: docs/operations.md#signpostclusterunresponsive
+      - alert: SignpostPeerLinkDown
+        expr: signpost_peer_link_up == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read the peer {{ $labels.cluster }}. It misses failed pods, votes and drains there."
+          runbook: docs/operations.md#signpostpeerlinkdown
       - alert: SignpostCredentialExpiring
         expr: signpost_credential_expiry_timestamp_seconds and signpost_credential_expiring == 1
         for: 2m

@@ -235,3 +235,18 @@ tests:
               runbook: docs/operations.md#signpostnamesonlastcluster
       - {eval_time: 25m, alertname: SignpostNamesDown, exp_alerts: []}
       - {eval_time: 25m, alertname: SignpostNamesOnLastCluster, exp_alerts: []}
+  - interval: 1m
+    input_series:
+      # The first gap is the restart of a replica.
+      - {series: 'signpost_peer_link_up{instance="a",cluster="berlin"}', values: 1 0 1 1 0x5 1x5}
+      - {series: 'signpost_peer_link_up{instance="a",cluster="tokyo"}', values: 1x15}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: SignpostPeerLinkDown, exp_alerts: []}
+      - eval_time: 6m
+        alertname: SignpostPeerLinkDown
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, cluster: berlin}
+            exp_annotations:
+              summary: a cannot read the peer berlin. It misses failed pods, votes and drains there.
+              runbook: docs/operations.md#signpostpeerlinkdown
+      - {eval_time: 11m, alertname: SignpostPeerLinkDown, exp_alerts: []}
