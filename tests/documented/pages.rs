@@ -5,6 +5,7 @@
 mod first_steps;
 mod hosts;
 mod migration;
+mod peers;
 mod transports;
 mod xdp;
 
@@ -88,6 +89,7 @@ pub const PAGES: &[(&str, &[Step])] = &[
     ("docs/voting.md", VOTING),
     ("docs/directives.md", DIRECTIVES),
     ("docs/clusters.md", REGISTERED_CLUSTERS),
+    ("docs/peers.md", peers::STEPS),
     ("docs/operations.md", OPERATIONS),
     ("docs/xdp.md", xdp::STEPS),
 ];
