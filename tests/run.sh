@@ -57,9 +57,11 @@ start_jobs() {
 
     job voting normal --test clusters -- voting::
     job federation isolated --test clusters -- federation:: --skip federation::applications:: --skip federation::cases::failover::
-    job clusters normal --test clusters -- --skip voting:: --skip federation:: --skip kube_source:: --skip acme:: --skip identity::
+    job clusters normal --test clusters -- --skip voting:: --skip federation:: --skip kube_source:: --skip acme:: --skip identity:: \
+        --skip peers::
     job kube_source normal --test clusters -- kube_source::
     job failover isolated --test clusters -- federation::cases::failover::
+    job peers normal --test clusters -- peers::
     job simulations idle --lib -- simulator:: simulation::
     job daemon urgent --test daemon -- --skip status_page:: --skip hosts_clients::browser:: --skip xdp::mutations:: \
         --test-threads $(($(nproc) + 1))

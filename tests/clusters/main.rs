@@ -7,6 +7,7 @@ mod identity;
 mod kube_source;
 mod mcs_conformance;
 mod night;
+mod peers;
 mod publish;
 mod registration;
 mod setup;

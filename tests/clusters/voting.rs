@@ -1,6 +1,6 @@
 //! Health checks with real API servers, one instance of the program for each cluster, and real backends.
 
-mod forgery;
+pub mod forgery;
 mod latency;
 mod two_clusters;
 

@@ -1,5 +1,5 @@
-//! Network namespaces with adjustable delays between them. Threads forward the packets between TUN devices, because not
-//! every kernel has netem.
+//! Network namespaces with adjustable delays and losses between them. Threads forward the packets between TUN devices,
+//! because not every kernel has netem.
 #![allow(unsafe_code, reason = "calls the ioctl TUNSETIFF")]
 
 use std::fs::File;
@@ -7,16 +7,20 @@ use std::io::{self, Read, Write};
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::namespace::NetworkNamespace;
 
+/// Function that gets the sending site and the destination of a packet, and returns true to drop it.
+type PacketFilter = Box<dyn FnMut(usize, Ipv4Addr) -> bool + Send>;
+
 /// Sites that are connected over IPv4. It needs root. The threads end with the test process.
 pub struct DelayedNetwork {
     /// Round-trip time in milliseconds, indexed by the two sites.
     times: Arc<Vec<Vec<AtomicU64>>>,
+    filter: Arc<Mutex<PacketFilter>>,
 }
 
 impl DelayedNetwork {
@@ -29,6 +33,7 @@ impl DelayedNetwork {
     pub fn start(count: usize) -> (DelayedNetwork, Vec<NetworkNamespace>) {
         let times: Arc<Vec<Vec<_>>> =
             Arc::new((0..count).map(|_| (0..count).map(|_| AtomicU64::new(0)).collect()).collect());
+        let filter = Arc::new(Mutex::<PacketFilter>::new(Box::new(|_, _| false)));
         let sites: Vec<_> = (0..count).map(|_| NetworkNamespace::privileged()).collect();
         let devices: Vec<_> =
             sites.iter().map(|site| Arc::new(site.enter(open_tun).expect("root can create a TUN device"))).collect();
@@ -36,20 +41,27 @@ impl DelayedNetwork {
             site.run(&format!("ip address add {}/16 dev wan", DelayedNetwork::address(from)));
             site.run("ip link set wan up");
             let lines: Vec<_> = devices.iter().map(|device| start_line(device.clone())).collect();
-            let (device, times) = (devices[from].clone(), times.clone());
+            let (device, times, filter) = (devices[from].clone(), times.clone(), filter.clone());
             thread::spawn(move || {
                 let mut buffer = [0; 2_048];
                 while let Ok(length) = (&*device).read(&mut buffer) {
-                    // The third octet of the destination address in the IPv4 header.
-                    let to = usize::from(buffer[18]);
-                    if buffer[0] >> 4 == 4 && to < count {
+                    let destination = Ipv4Addr::new(buffer[16], buffer[17], buffer[18], buffer[19]);
+                    let to = usize::from(destination.octets()[2]);
+                    let is_dropped = || filter.lock().expect("filters do not panic")(from, destination);
+                    if buffer[0] >> 4 == 4 && to < count && !is_dropped() {
                         let arrival = Instant::now() + Duration::from_millis(times[from][to].load(Relaxed)) / 2;
                         let _ = lines[to].send((arrival, buffer[..length].to_vec()));
                     }
                 }
             });
         }
-        (DelayedNetwork { times }, sites)
+        (DelayedNetwork { times, filter }, sites)
+    }
+
+    /// Drops the packets between sites for which `filter` returns true, instead of those of the previous filter. Its
+    /// arguments are the sending site and the destination.
+    pub fn drop_packets(&self, filter: impl FnMut(usize, Ipv4Addr) -> bool + Send + 'static) {
+        *self.filter.lock().expect("filters do not panic") = Box::new(filter);
     }
 
     /// Sets the round-trip time between two sites.

@@ -69,7 +69,8 @@ fn publish_other_service(clusters: &[Cluster]) {
     }
 }
 
-fn lease(name: &str, ballot: &str, sequence: u32) -> Value {
+/// Returns a Lease with a ballot. Each new `sequence` makes it count again.
+pub fn lease(name: &str, ballot: &str, sequence: u32) -> Value {
     json!({
         "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "spec": {"leaseTransitions": sequence},
         "metadata": {
