@@ -38,6 +38,17 @@ federations:
       - {case: all addresses are returned for at most 5 s if all are down, query: all.n A, answer: "all.n 5 A 104.16.1.5\nall.n 5 A 104.16.2.5"}
       - {case: SRV contains all clusters for at most 5 s if all are down, query: _http._tcp.all.n SRV, view: c, answer: "_http._tcp.all.n 5 SRV 0 256 80 a.all.n\n_http._tcp.all.n 5 SRV 0 256 80 b.all.n", additional: "a.all.n 5 A 104.16.1.5\nb.all.n 5 A 104.16.2.5"}
       - {case: a drained cluster that works replaces a down one, query: drained.n A, answer: drained.n 30 A 104.16.2.6}
+  - federation: only a cluster that is still down has pods again
+    down: ['104.16.1.1', '104.16.2.1']
+    clusters:
+      - name: a
+        applications:
+          shop:
+            <<: &service {gateway: null, route: null, service: null, loadBalancer: {spec: {clusterIP: 10.1.0.1}}}
+            slice: {endpoints: {conditions: {ready: false}}}
+      - {name: b, applications: {shop: *service}}
+    cases:
+      - {case: a ready cluster that is down replaces a clusterIP without pods, query: web.shop A, view: a, answer: web.shop 5 A 104.16.2.1}
   - federation: addresses that nobody reaches
     suspect: ['104.16.1.1', '104.16.1.2', '104.16.1.4', '104.16.2.4', '104.16.1.5']
     clusters:

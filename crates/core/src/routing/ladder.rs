@@ -37,22 +37,23 @@ impl Rank {
     pub const BEST: Rank = Rank::new(Step::Working, false);
     /// Value that is better than the rank of every candidate.
     pub const BEFORE_ALL: Rank = Rank(0);
-    /// Rank of a selection without any address.
+    /// Rank of a selection without any address. No candidate has a worse one.
     pub const NONE: Rank = Rank(15);
 
     #[inline]
     pub const fn new(step: Step, drained: bool) -> Rank {
-        Rank(2 * step as u8 - 1 + drained as u8)
+        // No drained cluster is at the first step, so that step needs only one of the 16 bits.
+        Rank(if matches!(step, Step::Working) { 1 } else { 2 * step as u8 - 2 + drained as u8 })
     }
 
-    /// Returns the rank at the last step of an unready cluster. Probes still count, because readiness may be unknown, as for
-    /// Services without EndpointSlices.
+    /// Returns the rank of an unready cluster: at the last step, behind the ready ones, which may only wait for a hold time.
+    /// Probes still count, because readiness may be unknown, as for Services without EndpointSlices.
     pub(super) fn unready(health: Health, drained: bool) -> Rank {
-        Rank(Rank::new(Step::Failing, drained).0 + 2 * health as u8)
+        Rank(Rank::new(Step::Failing, drained).0 + 2 * (1 + health as u8))
     }
 
     pub fn step(self) -> Step {
-        match self.0.div_ceil(2) {
+        match self.0 / 2 + 1 {
             1 => Step::Working,
             2 => Step::Reserve,
             3 => Step::Degraded,

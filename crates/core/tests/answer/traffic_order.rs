@@ -139,7 +139,8 @@ fn model(clusters: &[Cluster], own: Option<usize>) -> (BTreeSet<usize>, BTreeSet
         let Cluster { entry, priority, drained, fault, .. } = clusters[n];
         let drained = drained || entry?.share == Some(0);
         let step = match fault {
-            Fault::Unready => 5,
+            // Within step 5, ready clusters come first.
+            Fault::Unready => 6,
             Fault::MassUnready | Fault::BelowMinimum | Fault::Waiting => 2,
             Fault::HttpDown if own != Some(n) => 3,
             Fault::Suspect if own != Some(n) => 4,
