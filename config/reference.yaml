@@ -104,7 +104,7 @@ zones:
     # Default: all.
     gatewayClasses: null
     # Probe for each host name whose route, Ingress and Gateway have no annotation signpost.dev/probe, in the syntax of
-    # that annotation. Recommended: https status=200-403. It needs the section health. Only with the schema hosts.
+    # that annotation. Recommended: https status=200-401. It needs the section health. Only with the schema hosts.
     # Default: one TCP probe for each address of a gateway.
     probe: null
     # true: listeners with TLS and the appProtocol of Services result in HTTPS and SVCB records (RFC 9460). Not

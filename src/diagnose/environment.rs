@@ -379,7 +379,7 @@ mod tests {
     #[test]
     fn a_zone_with_host_names_needs_a_probe_and_health_checks() {
         let (config, mut zone) = (Config::with_clusters(Vec::new()), ZoneConfig::named("example.com"));
-        assert!(check_probe(&config, &zone).text.contains("add `probe: https status=200-403`"));
+        assert!(check_probe(&config, &zone).text.contains("add `probe: https status=200-401`"));
         zone.probe = ProbeSpec::parse_for_route(RECOMMENDED_PROBE).ok();
         assert!(check_probe(&config, &zone).text.contains("add the section `health`"));
     }

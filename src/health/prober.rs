@@ -346,7 +346,8 @@ impl Prober {
             return None;
         }
         let failure = result.err();
-        let result = ProbeResult { success: result.is_ok(), connection };
+        let is_declined = failure.is_some_and(ProbeFailure::is_declined);
+        let result = ProbeResult { success: result.is_ok(), is_declined, connection };
         let start = Moment(start - self.started);
         let changed = state.history.record(result, start..start + duration, rules.thresholds);
         let has_new_reason = failure.is_some() && failure != state.failure;

@@ -248,6 +248,14 @@ federations:
           grpc:
             gateway: {spec: {listeners: [*https]}}
             route: {kind: GRPCRoute, spec: {rules: {matches: [{method: {service: shop.Pay, method: Buy}}, {method: {service: shop.Cart}}]}}}
+          grpc-port:
+            service: &grpc-port {spec: {ports: {appProtocol: grpc}}}
+          grpc-prefix:
+            service: *grpc-port
+            route: {spec: {rules: {matches: [{path: {value: /shop.Cart/}}]}}}
+          passthrough:
+            gateway: {spec: {listeners: [{name: tls, protocol: TLS, port: 5432}]}}
+            route: {kind: TLSRoute}
           prefix:
             route: {spec: {rules: {matches: [{path: {value: /checkout}}, {path: {value: /cart}}, {path: {value: /a}, method: POST}]}}}
           asleep:
@@ -305,6 +313,9 @@ federations:
       - {case: a mirror may lack pods, query: idle-mirror A, answer: "idle-mirror 30 A 104.16.1.1\nidle-mirror 30 A 104.16.2.1"}
       - {case: the probe calls a service that the GRPCRoute matches, query: grpc A, answer: "grpc 30 A 104.16.1.1\ngrpc 30 A 104.16.2.1", probe: grpcs route=shop.Cart host=grpc.example.com port=443}
       - {case: or the shortest path of an HTTPRoute, query: prefix A, answer: "prefix 30 A 104.16.1.1", probe: http path=/cart status=200-403 host=prefix.example.com port=80}
+      - {case: an HTTPRoute to a gRPC port gets a call, query: grpc-port A, answer: "grpc-port 30 A 104.16.1.1", probe: grpc route=grpc.health.v1.Health host=grpc-port.example.com port=80}
+      - {case: its path names the service, query: grpc-prefix A, answer: "grpc-prefix 30 A 104.16.1.1", probe: grpc route=shop.Cart host=grpc-prefix.example.com port=80}
+      - {case: a TLSRoute gets a handshake, query: passthrough A, answer: "passthrough 30 A 104.16.1.1", probe: tls host=passthrough.example.com port=5432}
       - {case: a route can ask for the shared TCP probe, query: asleep A, answer: "asleep 30 A 104.16.1.1\nasleep 30 A 104.16.2.1", probe: tcp port=80}
 
   - federation: the recipe for other routing objects in docs/migration.md

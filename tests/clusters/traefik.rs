@@ -253,7 +253,7 @@ fn setup(kubeconfig: &Path, situations: &BTreeMap<String, Situation>, directory:
     fs::create_dir(&manifests).expect("a writable directory");
     fs::write(manifests.join("all.yaml"), application::manifests(objects)).expect("a writable directory");
     let mut setup = Setup::new(vec![MemberSource::Kubeconfig(kubeconfig.into()), MemberSource::Manifests(manifests)]);
-    let (zone_file, probe) = (repository().join("zones/example.com.zone"), "https status=200-403");
+    let (zone_file, probe) = (repository().join("zones/example.com.zone"), "https status=200-401");
     setup.zone_settings =
         format!("- {{name: example.com, schema: hosts, file: '{}', probe: {probe}}}\n", zone_file.display());
     if has_probes {

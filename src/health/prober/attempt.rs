@@ -64,6 +64,11 @@ pub enum ProbeFailure {
 }
 
 impl ProbeFailure {
+    /// Reports whether a working server may have sent the response, such as 404 for a start page that it does not have.
+    pub fn is_declined(self) -> bool {
+        matches!(self, ProbeFailure::Status(Some(..500)))
+    }
+
     /// Describes the failure for operators. The text quotes nothing from the response except its status.
     pub fn describe(self, connection: Handshake) -> String {
         match self {
@@ -99,6 +104,8 @@ label_set!(ProbeFailure {
 pub struct TlsConnectors {
     http: TlsConnector,
     grpc: TlsConnector,
+    /// Connector without ALPN, because a server may refuse protocols that it does not know.
+    any_protocol: TlsConnector,
 }
 
 impl TlsConnectors {
@@ -118,7 +125,7 @@ impl TlsConnectors {
             config.resumption = rustls::client::Resumption::disabled();
             TlsConnector::from(Arc::new(config))
         };
-        TlsConnectors { http: connector(&["http/1.1", "h2"]), grpc: connector(&["h2"]) }
+        TlsConnectors { http: connector(&["http/1.1", "h2"]), grpc: connector(&["h2"]), any_protocol: connector(&[]) }
     }
 }
 
@@ -212,7 +219,11 @@ async fn check_over_tls(
         Some(name) => ServerName::try_from(name.to_string()).map_err(|_| ProbeFailure::Tls)?,
         None => ServerName::from(address.ip()),
     };
-    let connector = if is_http { &connectors.http } else { &connectors.grpc };
+    let connector = match request.kind {
+        RequestKind::Http { .. } => &connectors.http,
+        RequestKind::Grpc { .. } | RequestKind::GrpcRoute { .. } => &connectors.grpc,
+        RequestKind::Handshake => &connectors.any_protocol,
+    };
     let stream = connector.connect(host, stream).await.map_err(|_| ProbeFailure::Tls)?;
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     check_service(stream, address, request, is_http2).await
@@ -241,6 +252,7 @@ async fn check_service<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     };
     let health_check = || uri(&format!("/{GRPC_HEALTH_SERVICE}/Check"));
     let result = match &request.kind {
+        RequestKind::Handshake => Ok(()),
         RequestKind::Http { path, status: (first, last) } => {
             let status = match is_http2 {
                 true => get_over_http2(stream, uri(path)?).await,

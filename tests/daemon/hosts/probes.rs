@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::sync::Arc;
 
+use signpost_core::model::probe_spec::RECOMMENDED_PROBE;
 use signpost_testkit::helper_process::{bind_listener, start_helper};
 use signpost_testkit::namespace::NetworkNamespace;
 use signpost_testkit::signpost::{Ports, metric};
@@ -13,7 +14,7 @@ use super::*;
 
 const PORT: u16 = 8443;
 
-/// HTTPS server that prints each request. It fails the requests for a host if its directory has a file with this name.
+/// HTTPS server that prints each request. If its directory has a file with the name of the host, that file has the status.
 #[test]
 #[ignore = "a gateway of the other tests"]
 fn helper_https_gateway() {
@@ -33,9 +34,9 @@ fn helper_https_gateway() {
         let Some(host) = head.iter().find_map(|line| line.strip_prefix("host: ")) else { continue };
         let name = stream.conn.server_name().unwrap_or("none");
         println!("{}, Host {host}, SNI {name}", head[0]);
-        let status = if Path::new(directory).join(name).exists() { "503 Service Unavailable" } else { "200 OK" };
+        let status = fs::read_to_string(Path::new(directory).join(name)).unwrap_or_else(|_| "200".to_owned());
         // The client may have closed the connection.
-        let _ = write!(stream, "HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n").and_then(|()| stream.flush());
+        let _ = write!(stream, "HTTP/1.1 {status} Status\r\nContent-Length: 0\r\n\r\n").and_then(|()| stream.flush());
     }
 }
 
@@ -76,7 +77,7 @@ fn a_failed_probe_removes_only_its_host_name_in_its_cluster() {
     assert_eq!(answered("shop.example.com"), Ok(vec![1, 2, 3]));
 
     let failure = files.path("gateway-2/shop.example.com");
-    fs::write(&failure, "").expect("the directory is writable");
+    fs::write(&failure, "503").expect("the directory is writable");
     wait_for("a removal", START_TIMEOUT, || check_equal(answered("shop.example.com")?, vec![1, 3]));
     for name in ["x.apps.example.com", "plain.example.com"] {
         assert_eq!(answered(name), Ok(vec![1, 2, 3]), "{name}");
@@ -95,6 +96,38 @@ fn a_failed_probe_removes_only_its_host_name_in_its_cluster() {
     signpost.stop();
 }
 
+#[test]
+#[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
+fn the_recommended_probe_selects_the_clusters_with_the_best_responses() {
+    let cases = [
+        ("api.example.com", ["404", "503", "404"]),
+        ("denied.example.com", ["200", "403", "401"]),
+        ("private.example.com", ["403", "502", "403"]),
+    ];
+    let (files, namespace) = (HostFiles::new(), NetworkNamespace::new());
+    let routes = cases.map(|(host, _)| route("shop", host, host));
+    let clusters = [1, 2, 3].map(|cluster| shop(cluster).into_iter().chain(routes.clone()).collect());
+    let mut setup = files.setup(&clusters, &format!("{CLAIMS}, probe: '{RECOMMENDED_PROBE}'"));
+    setup.sections = "health: {quorum: local, interval: 1s}\n".to_owned();
+    let _gateways = [1, 2, 3].map(|cluster| {
+        let directory = files.path(&format!("gateway-{cluster}"));
+        fs::create_dir(&directory).expect("the directory is writable");
+        for (host, statuses) in cases {
+            fs::write(directory.join(host), statuses[cluster - 1]).expect("the directory is writable");
+        }
+        namespace.run(&format!("ip address add 104.16.{cluster}.1/32 dev lo"));
+        let setting = format!("HTTPS_GATEWAY=104.16.{cluster}.1:443@{}", directory.display());
+        start_helper("hosts::probes::helper_https_gateway", &setting, "gateway", &directory, &namespace)
+    });
+    let signpost = Signpost::spawn(&setup, Ports::fixed(), Some(&namespace));
+    let dig = Dig::in_namespace(&namespace, signpost.ports.external);
+    for (host, _) in cases {
+        wait_for(host, START_TIMEOUT, || {
+            check_equal(Vec::from_iter(third_octets(&dig.addresses(host, "A")?)), vec![1, 3])
+        });
+    }
+}
+
 /// The limit of 50 probes per second and address would need a minute for three failed requests to each name.
 #[test]
 #[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
@@ -102,7 +135,7 @@ fn a_dead_gateway_leaves_a_thousand_names_without_waiting_for_their_probes() {
     let (files, namespace) = (HostFiles::new(), NetworkNamespace::new());
     let routes = (0..1_000).map(|n| route("shop", &format!("r{n}"), &format!("h{n}.example.com")));
     let clusters = [1, 2].map(|cluster| shop(cluster).into_iter().chain(routes.clone()).collect());
-    let mut setup = files.setup(&clusters, &format!("{CLAIMS}, probe: 'https status=200-403'"));
+    let mut setup = files.setup(&clusters, &format!("{CLAIMS}, probe: '{RECOMMENDED_PROBE}'"));
     setup.sections = "health: {quorum: local}\n".to_owned();
     let [first, _second] = [1, 2].map(|cluster| {
         namespace.run(&format!("ip address add 104.16.{cluster}.1/32 dev lo"));

@@ -196,7 +196,8 @@ impl Overrides {
         let has_failure = own.iter().any(|(_, state)| state.health() != Health::Up);
         let counts = |address| self.health.as_ref().is_some_and(|monitor| monitor.counts_for(key, address));
         profile.add(Vec::from_iter(own.iter().filter(|_| has_failure).map(|&(address, state)| {
-            (&address.cluster, address.host_port(), state.health(), state.has_worked, counts(address))
+            let evidence = (state.has_worked(), state.failed_request().map(|result| result as u8));
+            (&address.cluster, address.host_port(), state.health(), evidence, counts(address))
         })));
         // A TCP probe with settings of its own replaces the shared one.
         profile.add(own.iter().any(|(_, state)| !state.sends_request()).then_some(key));

@@ -65,10 +65,7 @@ pub struct AddressState {
     pub failure: Option<Arc<str>>,
     /// True if that conclusion has ever been up, in this process or according to a snapshot.
     pub was_reached: bool,
-    /// True if the settings of the probe have changed since its last success.
-    has_untried_settings: bool,
-    /// True if the probe has succeeded here or for a voter. After a change of its settings, the first result decides anew.
-    pub has_worked: bool,
+    proof: Proof,
     /// Vote of this instance.
     pub vote: Vote,
     pub tally: VoteTally,
@@ -77,7 +74,30 @@ pub struct AddressState {
     services: BTreeSet<Box<FederatedKey>>,
 }
 
+/// Evidence that the settings of a probe can succeed at an address.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Proof {
+    #[default]
+    Missing,
+    /// The probe has succeeded here or for a voter.
+    Current,
+    /// Earlier settings have succeeded. That counts until the new ones have a result.
+    Inherited,
+    /// The settings have changed, and have not succeeded here since then. Only a current vote for up counts.
+    Outdated,
+}
+
 impl AddressState {
+    /// Reports whether the probe has succeeded here or for a voter. After a change of its settings, the first result decides.
+    pub fn has_worked(&self) -> bool {
+        self.tally.up > 0 || matches!(self.proof, Proof::Current | Proof::Inherited)
+    }
+
+    /// Returns how a request fails for this instance, if the address is suspect or down.
+    pub fn failed_request(&self) -> Option<ProbeState> {
+        self.result.filter(|_| self.health() != Health::Up && self.fails_here() && self.sends_request())
+    }
+
     pub fn health(&self) -> Health {
         self.verdict.health
     }
@@ -99,6 +119,16 @@ impl AddressState {
     /// Reports whether the address is up, and the probes of this instance or of a voter prove it.
     pub fn works(&self) -> bool {
         self.health() == Health::Up && (self.result == Some(ProbeState::Up) || self.tally.up > 0)
+    }
+
+    /// Updates the proof after a change of the result or the votes.
+    fn update_proof(&mut self, targets: &ProbeTargets) {
+        self.proof = match self.proof {
+            _ if self.result == Some(ProbeState::Up) => Proof::Current,
+            Proof::Missing if self.is_reachable() => Proof::Current,
+            Proof::Inherited if !self.probes.iter().any(|probe| targets.is_undecided(probe)) => Proof::Outdated,
+            Proof::Missing | Proof::Current | Proof::Inherited | Proof::Outdated => self.proof,
+        };
     }
 
     /// Reports whether this instance has ever reached the address, or a cluster votes up.
@@ -241,7 +271,8 @@ impl HealthMonitor {
     /// Returns the failing addresses of a service whose request or port has never worked in any cluster. Such a probe
     /// cannot tell the clusters apart, and would hide the results of the others.
     ///
-    /// A cluster's last port always counts. So does a request that was not tried in every ready cluster.
+    /// A cluster's last port always counts. So does a request that was not tried in every ready cluster, and one that
+    /// fails with an error while a ready cluster only [declines](ProbeState::Declined) it.
     fn find_ignored(&self, key: &FederatedKey, backends: &[ClusterBackend]) -> Vec<ProbedAddress> {
         if self.failing == 0 {
             return Vec::new();
@@ -254,8 +285,8 @@ impl HealthMonitor {
                 && !cluster(backend).source.has_addresses()
                 && requests().all(|(address, _)| address.cluster != cluster(backend).name)
         };
-        let do_requests_count = requests().any(|(_, state)| state.has_worked) || backends.iter().any(is_untried);
-        let working = self.addresses_of(key).filter(|(_, state)| state.has_worked);
+        let do_requests_count = requests().any(|(_, state)| state.has_worked()) || backends.iter().any(is_untried);
+        let working = self.addresses_of(key).filter(|(_, state)| state.has_worked());
         let working: BTreeSet<_> = working.map(|(address, state)| (address.port, state.sends_request())).collect();
         let has_better_port = |address: &ProbedAddress, state: &AddressState| {
             let works = |port| working.contains(&(port, state.sends_request()));
@@ -263,7 +294,16 @@ impl HealthMonitor {
             let own = own.filter(|backend| probed_ports(backend).any(|port| port == address.port));
             !works(address.port) && own.flat_map(probed_ports).any(works)
         };
-        let failing = self.addresses_of(key).filter(|(_, state)| state.health() != Health::Up);
+        let is_ready = |name: &Label| backends.iter().any(|backend| backend.ready && cluster(backend).name == *name);
+        let declined = requests().filter(|(_, state)| state.failed_request() == Some(ProbeState::Declined));
+        let declined: Vec<_> = declined.map(|(address, _)| address).filter(|own| is_ready(&own.cluster)).collect();
+        let is_better_elsewhere = |address: &ProbedAddress, state: &AddressState| {
+            state.failed_request() > Some(ProbeState::Declined)
+                && declined.iter().any(|other| other.port == address.port && other.cluster != address.cluster)
+        };
+        let failing = self
+            .addresses_of(key)
+            .filter(|(address, state)| state.health() != Health::Up && !is_better_elsewhere(address, state));
         let ignored = failing
             .filter(|(address, state)| state.sends_request() && !do_requests_count || has_better_port(address, state));
         ignored.map(|(address, _)| address.clone()).collect()
@@ -323,7 +363,9 @@ impl HealthMonitor {
             return;
         }
         self.targets.replace(address, &state.probes, &probes, &mut self.effects.commands);
-        state.has_untried_settings |= state.probes.iter().zip(&probes).any(|(old, new)| old.spec != new.spec);
+        if state.probes.iter().zip(&probes).any(|(old, new)| old.spec != new.spec) {
+            state.proof = if state.has_worked() { Proof::Inherited } else { Proof::Outdated };
+        }
         state.probes = probes;
         if let Some(SavedHealth { reached, health, failure, .. }) = self.saved.remove(address) {
             (state.was_reached, state.verdict.health, state.result) = (reached, health, failure);
@@ -376,20 +418,9 @@ impl HealthMonitor {
         }
     }
 
-    /// Records whether the probes of an address have worked and why they fail, after its result was derived.
+    /// Records why the probes of an address fail, after its result was derived.
     fn update_failure(&mut self, address: &ProbedAddress, now: Moment) {
         let Some(state) = self.addresses.get_mut(address) else { return };
-        state.has_untried_settings &= state.result != Some(ProbeState::Up);
-        let is_undecided = || state.probes.iter().any(|probe| self.targets.is_undecided(probe));
-        let has_worked = state.tally.up > 0
-            || if state.has_untried_settings {
-                state.has_worked && is_undecided()
-            } else {
-                state.has_worked || state.was_reached
-            };
-        if std::mem::replace(&mut state.has_worked, has_worked) != has_worked && self.failing > 0 {
-            self.effects.services.extend(state.services.iter().map(|key| (**key).clone()));
-        }
         let failure = state.fails_here().then(|| self.targets.failure(&state.probes)).flatten();
         let is_new = std::mem::replace(&mut state.failure, failure.clone()) != failure;
         let Some(reason) = failure.filter(|_| is_new) else { return };
@@ -502,7 +533,7 @@ impl HealthMonitor {
             Some(ProbeState::Silent) if !was_reached && (is_own || !self.expects_response(&old.probes)) => {
                 Vote::Abstain
             }
-            Some(ProbeState::Silent | ProbeState::Rejected) => Vote::Down,
+            Some(ProbeState::Silent | ProbeState::Rejected | ProbeState::Declined) => Vote::Down,
         };
         let votes = self.votes_with(address, vote);
         let count = |wanted| votes.iter().filter(|vote| **vote == wanted).count();
@@ -512,7 +543,9 @@ impl HealthMonitor {
 
         let (state, effects) =
             (self.addresses.get_mut(address).expect("the address was found above"), &mut self.effects);
-        let (before, was_reachable) = (state.verdict, state.is_reachable());
+        // While an address fails, answers also depend on these facts.
+        let evidence = |state: &AddressState| (state.is_reachable(), state.has_worked(), state.failed_request());
+        let (before, old_evidence) = (state.verdict, evidence(state));
         if tally.down > state.tally.down && vote != Vote::Down && !defect!(VotesDoNotHurry) {
             effects.commands.extend(state.probes.iter().cloned().map(ProberCommand::Hurry));
         }
@@ -524,6 +557,7 @@ impl HealthMonitor {
         self.own.is_outdated |= vote != state.vote;
         (state.result, state.was_reached, state.vote, state.tally, state.verdict) =
             (result, was_reached, vote, tally, verdict);
+        state.update_proof(&self.targets);
         self.returns.extend(verdict.returns_at.map(|at| (at, address.clone())));
         if verdict.health != before.health {
             self.failing += usize::from(verdict.health != Health::Up);
@@ -531,7 +565,7 @@ impl HealthMonitor {
             self.transitions[verdict.health as usize] += 1;
             effects.verdicts.push((address.clone(), verdict.health));
         }
-        if verdict.health != before.health || self.failing > 0 && state.is_reachable() != was_reachable {
+        if verdict.health != before.health || self.failing > 0 && evidence(state) != old_evidence {
             effects.services.extend(state.services.iter().map(|key| (**key).clone()));
         }
 
@@ -623,7 +657,7 @@ impl HealthMonitor {
     /// Silence of a private address does not count, because this instance may have no route to it.
     pub fn is_misconfigured(&self, address: &ProbedAddress, state: &AddressState) -> bool {
         let may_work = |state: &AddressState| {
-            state.has_worked || state.probes.iter().any(|probe| self.targets.is_undecided(probe))
+            state.has_worked() || state.probes.iter().any(|probe| self.targets.is_undecided(probe))
         };
         let may_lack_route = state.result == Some(ProbeState::Silent)
             && state.probes.iter().all(|probe| is_special_purpose(probe.address));

@@ -50,7 +50,7 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// Reports whether the probe sends an HTTP or gRPC request after connecting.
+    /// Reports whether the probe sends a TLS handshake or a request after connecting.
     pub fn sends_request(&self) -> bool {
         self.spec.as_ref().is_some_and(|spec| matches!(spec.method, ProbeMethod::Request(_)))
     }
@@ -176,6 +176,8 @@ impl ProbeTimeouts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProbeResult {
     pub success: bool,
+    /// True if the probe has failed with an HTTP status below 500.
+    pub is_declined: bool,
     pub connection: Handshake,
 }
 
@@ -194,7 +196,9 @@ pub enum Handshake {
 #[serde(rename_all = "lowercase")]
 pub enum ProbeState {
     Up,
-    /// The probes fail with a refused connection or a wrong response.
+    /// The probes fail with an HTTP status below 500. The application may work, and only lack the requested page.
+    Declined,
+    /// The probes fail with a refused connection or another wrong response.
     Rejected,
     /// The probes fail without a response. A firewall has the same effect.
     Silent,
@@ -214,6 +218,8 @@ pub struct ProbeHistory {
     is_silent: bool,
     /// Number of consecutive results that equal the last one.
     run: u8,
+    /// Number of consecutive failures that contradict the state in whether they are [declined](ProbeState::Declined).
+    contrary_run: u8,
     /// Bit history of the probe results since the last outage: 1 is a failure, and the lowest bit is the newest result.
     failures: u64,
     /// Start of the last probe.
@@ -293,7 +299,7 @@ impl ProbeHistory {
         time: Range<Moment>,
         thresholds: ProbeThresholds,
     ) -> Option<ProbeState> {
-        let (ProbeResult { success, connection }, before) = (result, self.state);
+        let (ProbeResult { success, is_declined, connection }, before) = (result, self.state);
         if let Handshake::Established(sample) = connection {
             self.round_trip = Some(sample);
         }
@@ -311,9 +317,16 @@ impl ProbeHistory {
         let defect_extra = if defect!(SlowDetection) { 5 } else { 0 };
         let is_outage = !success && u32::from(self.run) >= fall + defect_extra;
         let fails_often = self.failures.count_ones() >= RATE_LIMIT * fall && !defect!(FailureRateIgnored);
-        if is_outage || !success && fails_often {
-            self.state =
-                Some(if connection == Handshake::NoResponse { ProbeState::Silent } else { ProbeState::Rejected });
+        // Answers can depend on whether a failing target declines, so a single probe must not change that.
+        let is_contrary = !success && self.is_down() && is_declined != (before == Some(ProbeState::Declined));
+        self.contrary_run = if is_contrary { self.contrary_run.saturating_add(1) } else { 0 };
+        if (is_outage || !success && fails_often) && (!is_contrary || u32::from(self.contrary_run) >= fall) {
+            self.contrary_run = 0;
+            self.state = Some(match connection {
+                Handshake::NoResponse => ProbeState::Silent,
+                Handshake::Established(_) if is_declined => ProbeState::Declined,
+                Handshake::Established(_) | Handshake::Refused => ProbeState::Rejected,
+            });
         } else if success && self.run >= thresholds.rise.get() && self.failures.count_ones() < fall {
             self.state = Some(ProbeState::Up);
         }
@@ -346,7 +359,7 @@ impl ProbeResult {
     /// Returns a result for tests: a nearby target has accepted or refused the connection.
     pub fn accepted_if(success: bool) -> ProbeResult {
         let connection = if success { Handshake::Established(Duration::from_millis(20)) } else { Handshake::Refused };
-        ProbeResult { success, connection }
+        ProbeResult { success, is_declined: false, connection }
     }
 }
 
@@ -360,13 +373,18 @@ mod tests {
         ProbeThresholds { fall: NonZeroU8::new(3).unwrap(), rise: NonZeroU8::new(2).unwrap() };
 
     /// Records probe results (`+` and `-`) and returns the change after each: `u` is Up, `d` is Down, `.` is no
-    /// change.
+    /// change. `4` stands for a declined request in both texts.
     fn changes(probes: &str, thresholds: ProbeThresholds) -> String {
         let mut history = ProbeHistory::default();
-        let record = |probe| match history.record(ProbeResult::accepted_if(probe == '+'), Range::default(), thresholds)
-        {
+        let result = |probe| ProbeResult {
+            success: probe == '+',
+            is_declined: probe == '4',
+            ..ProbeResult::accepted_if(probe != '-')
+        };
+        let record = |probe| match history.record(result(probe), Range::default(), thresholds) {
             None => '.',
             Some(ProbeState::Up) => 'u',
+            Some(ProbeState::Declined) => '4',
             Some(ProbeState::Rejected | ProbeState::Silent) => 'd',
         };
         probes.chars().map(record).collect()
@@ -409,7 +427,7 @@ mod tests {
         for (connection, third_probe) in [(Handshake::Established(Duration::ZERO), 2000), (Handshake::NoResponse, 1400)]
         {
             let (mut history, mut random) = (ProbeHistory::default(), Random::new(1));
-            history.record(ProbeResult { success: false, connection }, at(0)..at(600), THRESHOLDS);
+            history.record(ProbeResult { success: false, is_declined: false, connection }, at(0)..at(600), THRESHOLDS);
             assert!(history.schedule(RULES, &mut random) <= at(600), "the first failure is repeated at once");
             history.record(ProbeResult::accepted_if(false), at(600)..at(600), THRESHOLDS);
             assert_eq!(history.schedule(RULES, &mut random), at(third_probe));
@@ -422,10 +440,10 @@ mod tests {
             let mut history = ProbeHistory::default();
             assert_eq!(history.timeouts(rules).retries, 0, "the round-trip time is unknown");
             let connection = Handshake::Established(Duration::from_millis(round_trip));
-            history.record(ProbeResult { success: true, connection }, Range::default(), THRESHOLDS);
+            history.record(ProbeResult { success: true, is_declined: false, connection }, Range::default(), THRESHOLDS);
             [(); 4].map(|()| {
                 let ProbeTimeouts { retries, connection, .. } = history.timeouts(rules);
-                let silence = ProbeResult { success: false, connection: Handshake::NoResponse };
+                let silence = ProbeResult { success: false, is_declined: false, connection: Handshake::NoResponse };
                 history.record(silence, Range::default(), THRESHOLDS);
                 (retries, connection.as_millis())
             })
@@ -447,6 +465,7 @@ mod tests {
             ("++--+---", ".u.....d"),
             ("---+-+-++", "..d.....u"),
             ("++++", ".u.."),
+            ("444--4---44-444++", "..4.....d.....4.u"),
             // The length of an outage does not delay the return.
             ("++-------------------++", ".u..d.................u"),
         ] {

@@ -133,6 +133,13 @@ impl ClusterObjects {
         self.entries.read(&EntryKey::new(key)).is_below_minimum()
     }
 
+    /// Reports whether a port of a Service has `appProtocol: grpc`.
+    pub fn is_grpc_port(&self, key: &ServiceKey, port: std::num::NonZeroU16) -> bool {
+        let service = self.entries.read(&EntryKey::new(key)).service;
+        service
+            .is_some_and(|service| service.bindings.iter().any(|own| own.port == port && own.scheme.as_str() == "grpc"))
+    }
+
     /// Reports whether a Service has its load balancer's addresses only because of a grace period.
     pub fn has_lost_addresses(&self, key: &ServiceKey) -> bool {
         self.lost_addresses.contains_key(key)

@@ -25,9 +25,9 @@ const MAX_TEXT_LENGTH: usize = 256;
 /// Status codes of a successful request (RFC 9110 section 15.3). A redirect counts as a failure.
 const SUCCESS_STATUS: (u16, u16) = (200, 299);
 
-/// Probe that `signpost init` writes for host names. It accepts redirects and requests to log in, but not the codes 404
-/// and 5xx, with which gateways report a missing route or backend.
-pub const RECOMMENDED_PROBE: &str = "https status=200-403";
+/// Probe that `signpost init` writes for host names. It accepts redirects and requests to log in, but not the codes 403,
+/// 404 and 5xx, with which gateways report a denial, a missing route or a missing backend.
+pub const RECOMMENDED_PROBE: &str = "https status=200-401";
 /// Service of the gRPC health checking protocol.
 pub const GRPC_HEALTH_SERVICE: &str = "grpc.health.v1.Health";
 
@@ -74,12 +74,14 @@ pub enum RequestKind {
     Grpc { service: Arc<str> },
     /// Call that a gateway must route to this gRPC service. The application may refuse it, so it needs no health checks.
     GrpcRoute { service: Arc<str> },
+    /// TLS handshake without a request. A gateway that passes TLS through cannot complete it without the application.
+    Handshake,
 }
 
 /// Error for a text that is not a [`ProbeSpec`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum ProbeSpecError {
-    #[error("does not start with tcp, http, https, grpc, grpcs or none")]
+    #[error("does not start with tcp, tls, http, https, grpc, grpcs or none")]
     Method,
     #[error("contains a setting that does not exist for this kind of probe")]
     UnknownSetting,
@@ -132,6 +134,9 @@ impl ProbeSpec {
         let mut spec = ProbeSpec { port: Some(port), ..self.clone() };
         if let ProbeMethod::Request(request) = &mut spec.method {
             request.tls = port == HTTPS_PORT;
+            if !request.tls && request.kind == RequestKind::Handshake {
+                spec.method = ProbeMethod::Connect;
+            }
         }
         spec
     }
@@ -144,6 +149,7 @@ impl ProbeSpec {
         let method = match words.next() {
             Some("none") => ProbeMethod::Disabled,
             Some("tcp") => ProbeMethod::Connect,
+            Some("tls") => request(true, RequestKind::Handshake),
             Some("http") => request(false, http()),
             Some("https") => request(true, http()),
             Some("grpc") => request(false, grpc()),
@@ -266,6 +272,7 @@ impl fmt::Display for ProbeSpec {
                             write!(f, "-{last}")?;
                         }
                     }
+                    RequestKind::Handshake => f.write_str("tls")?,
                     RequestKind::GrpcRoute { service } => write!(f, "grpc{secure} route={service}")?,
                     RequestKind::Grpc { service } => {
                         write!(f, "grpc{secure}")?;
@@ -321,6 +328,7 @@ mod tests {
             ("https host=Shop.Example.com port=80", "https path=/ status=200-299 host=shop.example.com port=80"),
             ("http path=/a?b=c%20d status=204", "http path=/a?b=c%20d status=204"),
             ("http status=200-399 path=/", "http path=/ status=200-399"),
+            ("tls host=db.example.com", "tls host=db.example.com"),
             ("grpc", "grpc"),
             ("grpcs route=shop.v1.Cart", "grpcs route=shop.v1.Cart"),
             (

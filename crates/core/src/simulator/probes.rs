@@ -53,7 +53,7 @@ impl NetworkPath {
                 (end, connection) = (start + time, if self.accepts { established } else { Handshake::Refused });
             }
         }
-        (ProbeResult { success: matches!(connection, Handshake::Established(_)), connection }, end)
+        (ProbeResult { success: matches!(connection, Handshake::Established(_)), is_declined: false, connection }, end)
     }
 }
 

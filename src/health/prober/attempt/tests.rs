@@ -178,6 +178,17 @@ fn respond_once(head: &'static str) -> HttpServer {
 }
 
 #[tokio::test]
+async fn a_tls_probe_needs_only_a_handshake_with_any_protocol() {
+    let database = serve(TlsServer::new(b"postgresql", respond_once(""))).await;
+    assert_eq!(probe(database, "tls host=db.example.com", LONG_TIMEOUT).await, Ok(()));
+    // A gateway without a backend accepts the connection and closes it.
+    let gateway = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let close = async { drop(gateway.accept().await) };
+    let (result, ()) = tokio::join!(probe(gateway.local_addr().unwrap(), "tls", LONG_TIMEOUT), close);
+    assert_eq!(result, Err(ProbeFailure::Tls));
+}
+
+#[tokio::test]
 async fn a_tcp_probe_succeeds_if_the_port_accepts_connections() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -1,7 +1,7 @@
 use std::num::{NonZeroU8, NonZeroU16};
 use std::time::Duration;
 
-use super::ProbeState::{Rejected, Silent, Up};
+use super::ProbeState::{Declined, Rejected, Silent, Up};
 use super::*;
 use crate::model::probe_spec::ProbeSpec;
 use crate::model::{ClusterAddress, ClusterId, HostOrigin, Port, Protocol};
@@ -411,4 +411,27 @@ fn the_probe_of_a_zone_counts_on_each_web_port_on_which_it_has_worked() {
         assert_eq!(monitor.health_after(probe, state), [Health::Up], "{probe}");
     }
     assert_eq!(monitor.health_after(&http, Rejected), [Health::Down]);
+}
+
+#[test]
+fn an_error_counts_while_a_ready_cluster_only_declines_the_request() {
+    const OTHER: &str = "104.16.2.1";
+    let mut monitor = TestMonitor::new(QuorumConfig::Local);
+    let mut backends = [backend(1, &[IP]), backend(2, &[OTHER])].map(|own| with_probe("http", own));
+    monitor.set_service("web", &backends);
+    let other_http = &*HTTP.replace(IP, OTHER);
+    for (probe, state, expected) in [
+        (IP, Up, [Health::Up; 2]),
+        (OTHER, Up, [Health::Up; 2]),
+        (HTTP, Rejected, [Health::Up; 2]),
+        (other_http, Declined, [Health::Down, Health::Up]),
+        (HTTP, Declined, [Health::Up; 2]),
+        (other_http, Rejected, [Health::Up, Health::Down]),
+        (HTTP, Rejected, [Health::Up; 2]),
+    ] {
+        assert_eq!(monitor.health_after(probe, state), expected, "{probe} is {state:?}");
+    }
+    backends[1].ready = false;
+    monitor.set_service("web", &backends);
+    assert_eq!(monitor.health_after(other_http, Declined), [Health::Up; 2], "a refused route gives 404 too");
 }

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use super::owners::ClusterRules;
 use super::paths::{Attachment, GatewayPort, Path, backend_fault, broken_port, is_below_minimum};
 use crate::index::cluster::ClusterObjects;
-use crate::model::probe_spec::{GRPC_HEALTH_SERVICE, ProbeMethod, ProbeSpec, RequestKind};
+use crate::model::probe_spec::{GRPC_HEALTH_SERVICE, ProbeMethod, ProbeSpec, RequestKind, is_grpc_route};
 use crate::model::{
-    Alpn, AnnotationOverrides, ClusterAddress, ClusterBackend, ClusterId, Exposure, Gateway, GatewayAddresses,
-    GatewayKey, Grade, HTTP_PORT, HTTPS_PORT, HostName, HostOrigin, ListenerProtocol, Note, Port, Protocol, Reason,
-    Route, RouteKind, ServiceBinding, ServiceKey, prefer, sorted_unique,
+    Alpn, AnnotationOverrides, BackendPort, ClusterAddress, ClusterBackend, ClusterId, Exposure, Gateway,
+    GatewayAddresses, GatewayKey, Grade, HTTP_PORT, HTTPS_PORT, HostName, HostOrigin, ListenerProtocol, Note, Port,
+    Protocol, Reason, Route, RouteBackend, RouteKind, ServiceBinding, ServiceKey, prefer, sorted_unique,
 };
 use crate::settings::Visibility;
 
@@ -195,7 +195,12 @@ impl<'a> BackendBuilder<'a> {
                 return None;
             }
             if is_inherited {
-                request.kind = fit_request(&request.kind, all)?;
+                let kind = fit_request(&request.kind, all, self.objects)?;
+                if kind == RequestKind::Handshake && request.kind != kind {
+                    // The port of an HTTP probe belongs to another listener.
+                    (request.tls, probe.port) = (true, None);
+                }
+                request.kind = kind;
             }
             let port_for = |tls: bool| ports.iter().find(|(_, protocol)| tls == (*protocol != ListenerProtocol::Http));
             // One setting for many names must fit those that have only HTTP or only HTTPS.
@@ -245,9 +250,15 @@ impl<'a> BackendBuilder<'a> {
     }
 }
 
-/// Adapts the request of a zone or Gateway so that one of the routes matches it. Returns `None` if they only pass TLS through.
-fn fit_request(request: &RequestKind, paths: &[&Path<'_>]) -> Option<RequestKind> {
-    let RequestKind::Http { path, status } = request else { return Some(request.clone()) };
+/// Adapts the request of a zone or Gateway so that one of the routes matches it. Returns `None` if that is impossible.
+fn fit_request(request: &RequestKind, paths: &[&Path<'_>], objects: &ClusterObjects) -> Option<RequestKind> {
+    let has_tls = paths.iter().flat_map(|own| &own.ports).any(|(_, protocol)| *protocol != ListenerProtocol::Http);
+    let handshake = has_tls.then_some(RequestKind::Handshake);
+    let (path, status) = match request {
+        RequestKind::Http { path, status } => (path, status),
+        RequestKind::Grpc { .. } | RequestKind::GrpcRoute { .. } => return Some(request.clone()),
+        RequestKind::Handshake => return handshake,
+    };
     let mut paths = paths.to_vec();
     prefer(&mut paths, |own| own.rule.has_backends());
     // The inner `None` stands for a route that matches all requests, and comes first.
@@ -256,13 +267,24 @@ fn fit_request(request: &RequestKind, paths: &[&Path<'_>]) -> Option<RequestKind
         targets.min_by_key(|target| target.map(|text| (text.len(), text)))
     };
     if let Some(target) = shortest_target(&[RouteKind::Http, RouteKind::Ingress]) {
+        // Some gRPC servers reset a GET request. The gateway then answers as if they were dead.
+        let service = target.map_or(GRPC_HEALTH_SERVICE, |prefix| prefix.trim_matches('/'));
+        if **path == *"/" && paths.iter().all(|own| leads_to_grpc(own, objects)) && is_grpc_route(service) {
+            return Some(RequestKind::GrpcRoute { service: service.into() });
+        }
         return Some(RequestKind::Http {
             path: target.filter(|_| **path == *"/").unwrap_or(path).clone(),
             status: *status,
         });
     }
-    let service = shortest_target(&[RouteKind::Grpc])?.cloned().unwrap_or_else(|| GRPC_HEALTH_SERVICE.into());
-    Some(RequestKind::GrpcRoute { service })
+    let Some(service) = shortest_target(&[RouteKind::Grpc]) else { return handshake };
+    Some(RequestKind::GrpcRoute { service: service.cloned().unwrap_or_else(|| GRPC_HEALTH_SERVICE.into()) })
+}
+
+/// Reports whether a route of the Gateway API leads only to ports with `appProtocol: grpc`.
+fn leads_to_grpc(path: &Path<'_>, objects: &ClusterObjects) -> bool {
+    let is_grpc = |backend: &RouteBackend| matches!(backend.port, Some(BackendPort::Number(port)) if objects.is_grpc_port(&backend.service, port));
+    path.gateway.is_some() && !path.rule.backends.is_empty() && path.rule.backends.iter().all(is_grpc)
 }
 
 fn binding(&(port, protocol): &GatewayPort) -> Option<ServiceBinding> {
