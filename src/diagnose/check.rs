@@ -275,8 +275,7 @@ fn describe_backend(backend: &ClusterBackend, cluster: &ClusterConfig) -> String
     };
     let ready = match backend.origin.as_ref().and_then(|origin| origin.unready.as_ref()) {
         Some(reason) => format!("not ready: {reason}"),
-        None if backend.ready && backend.is_below_minimum => "fewer ready pods than min-ready".to_owned(),
-        None if backend.ready => "ready".to_owned(),
+        None if backend.ready => backend.shortfall().unwrap_or_else(|| "ready".to_owned()),
         None => "no ready endpoint".to_owned(),
     };
     format!("{external}{internal}{cluster_address}, {ready}")

@@ -369,7 +369,7 @@ federations:
       - name: c
         config: "region: us-east-1"
         manifests: |
-          {apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: gw, namespace: infra}, spec: {gatewayClassName: test, listeners: [{name: http, protocol: HTTP, port: 80, allowedRoutes: {namespaces: {from: All}}}, {name: https, protocol: HTTPS, port: 443, allowedRoutes: {namespaces: {from: All}}}]}, status: {addresses: [{type: IPAddress, value: '104.16.3.1'}], conditions: [{type: Programmed, status: 'True', reason: Programmed}]}}
+          {apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: gw, namespace: infra}, spec: {gatewayClassName: test, listeners: [{name: http, protocol: HTTP, port: 80, allowedRoutes: {namespaces: {from: All}}}, {name: https, protocol: HTTPS, port: 443, hostname: shop.example.com, allowedRoutes: {namespaces: {from: All}}}]}, status: {addresses: [{type: IPAddress, value: '104.16.3.1'}], conditions: [{type: Programmed, status: 'True', reason: Programmed}]}}
           ---
           {apiVersion: v1, kind: Service, metadata: {name: web, namespace: n}, spec: {clusterIP: 10.0.0.1, selector: {app: web}, ports: [{name: http, port: 80}]}}
           ---

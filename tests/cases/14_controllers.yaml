@@ -318,6 +318,53 @@ federations:
       - {case: a TLSRoute gets a handshake, query: passthrough A, answer: "passthrough 30 A 104.16.1.1", probe: tls host=passthrough.example.com port=5432}
       - {case: a route can ask for the shared TCP probe, query: asleep A, answer: "asleep 30 A 104.16.1.1\nasleep 30 A 104.16.2.1", probe: tcp port=80}
 
+  - federation: clusters that serve only a part of a name
+    schema: hosts
+    down: [104.16.2.2]
+    clusters:
+      - name: a
+        applications:
+          path: &without-api
+            <<: &with-api {service/api: {}, slice/api: {}, route/api: {spec: {rules: {matches: *api, backendRefs: {name: api}}}}}
+            slice/api: *unready
+          nowhere: *without-api
+          last: *without-api
+          drained: *without-api
+          preview: {<<: *without-api, route/api: &preview {spec: {rules: {matches: *header, backendRefs: {name: api}}}}}
+          plain: &plain
+            gateway: &two-listeners {spec: {listeners: [*http, *https]}}
+            route: {spec: {parentRefs: {sectionName: http}}}
+          all-plain: *plain
+          two-routes: {<<: *plain, route/secure: *only-https}
+          offloaded: {}
+          private: *plain
+      - name: b
+        config: "insideIngressCidrs: [10.20.0.0/16]"
+        applications:
+          path: *with-api
+          nowhere: *without-api
+          last: {<<: *with-api, gateway: {status: {addresses: {value: 104.16.2.2}}}}
+          drained: {<<: *with-api, gateway: {metadata: {annotations: {signpost.dev/weight: '0'}}}}
+          preview: {<<: *with-api, route/api: *preview}
+          plain: {gateway: *two-listeners}
+          all-plain: *plain
+          two-routes: {gateway: *two-listeners}
+          offloaded: {gateway: *two-listeners}
+          private:
+            gateway/private: {<<: *two-listeners, status: {addresses: {value: 10.20.0.1}}}
+            route/private: {spec: {parentRefs: {name: private}}, status: {parents: {parentRef: {name: private}}}}
+    cases:
+      - {case: a cluster without pods for a path gives way, query: path A, answer: "path 30 A 104.16.2.1", reason: only in other clusters}
+      - {case: unless no cluster has such pods, query: nowhere A, answer: "nowhere 30 A 104.16.1.1\nnowhere 30 A 104.16.2.1"}
+      - {case: or the complete cluster is down, query: last A, answer: "last 30 A 104.16.1.1"}
+      - {case: or drained, query: drained A, answer: "drained 30 A 104.16.1.1"}
+      - {case: a rule for a header may lack pods, query: preview A, answer: "preview 30 A 104.16.1.1\npreview 30 A 104.16.2.1"}
+      - {case: a cluster whose route leaves the HTTPS listener gives way, query: plain A, answer: "plain 30 A 104.16.2.1", reason: does not use the HTTPS listener}
+      - {case: unless all clusters do that, query: all-plain A, answer: "all-plain 30 A 104.16.1.1\nall-plain 30 A 104.16.2.1"}
+      - {case: or another route uses the listener, query: two-routes A, answer: "two-routes 30 A 104.16.1.1\ntwo-routes 30 A 104.16.2.1"}
+      - {case: without such a listener the load balancer may terminate TLS, query: offloaded A, answer: "offloaded 30 A 104.16.1.1\noffloaded 30 A 104.16.2.1"}
+      - {case: a public gateway is not compared with a private one, query: private A, answer: "private 30 A 104.16.1.1\nprivate 30 A 104.16.2.1"}
+
   - federation: the recipe for other routing objects in docs/migration.md
     schema: hosts
     zone: "probe: https status=200-403"

@@ -44,7 +44,7 @@ federations:
       - name: a
         applications:
           shop:
-            <<: &service {gateway: null, route: null, service: null, loadBalancer: {spec: {clusterIP: 10.1.0.1}}}
+            <<: &service {namespace: null, gateway: null, route: null, service: null, loadBalancer: {spec: {clusterIP: 10.1.0.1}}}
             slice: {endpoints: {conditions: {ready: false}}}
       - {name: b, applications: {shop: *service}}
     cases:

@@ -399,6 +399,7 @@ fn check_first_cluster(case: &Case, control: &Control) -> Result<(), String> {
             .map(|port| probe_spec(backend, port).map_or(format!("tcp port={port}"), |probe| probe.to_string())),
     });
     let unready = backend.and_then(|backend| Some(backend.origin.as_ref()?.unready.as_ref()?.to_string()));
+    let unready = unready.or_else(|| backend?.shortfall());
     let reasons: Vec<String> = control.notes().get(&key).iter().map(ToString::to_string).chain(unready).collect();
     let has_reason = case.reason.as_ref().is_none_or(|expected| reasons.iter().any(|reason| reason.contains(expected)));
     match has_reason && (case.probe.is_none() || case.probe == probe) {

@@ -245,7 +245,8 @@ pub struct ClusterBackend {
     /// True if the backend is not ready, but Kubernetes publishes its pods because of `publishNotReadyAddresses`. SRV answers
     /// then list it last, so that members of a quorum can find each other while they start.
     pub is_starting: bool,
-    /// True if the backend has fewer ready pods than its annotation `signpost.dev/min-ready` requires.
+    /// True if the backend has fewer ready pods than its annotation `signpost.dev/min-ready` requires, or is
+    /// [incomplete](HostOrigin::incomplete).
     pub is_below_minimum: bool,
     /// Ports without a ready endpoint, if the backend is ready because of its other ports.
     pub unready_ports: Vec<Port>,
@@ -318,6 +319,13 @@ impl ClusterBackend {
             Some(origin) if origin.has_endpoints => Grade::Doubtful,
             Some(_) | None => Grade::WithoutEndpoints,
         }
+    }
+
+    /// Describes why the backend [is below its minimum](ClusterBackend::is_below_minimum), if it is.
+    pub fn shortfall(&self) -> Option<String> {
+        let incomplete = self.origin.as_ref().and_then(|origin| origin.incomplete.as_ref());
+        self.is_below_minimum
+            .then(|| incomplete.map_or("fewer ready pods than min-ready".to_owned(), ToString::to_string))
     }
 
     /// Reports whether the backend is exported by the configuration or by a ServiceExport, so that some zone can have it.

@@ -116,7 +116,7 @@ impl ClusterNotes<'_> {
         let backend = self.backend(cluster)?;
         let wait =
             self.waits.get(&backend.cluster).map(|time| format!("waits {} more to return", age(time.as_secs_f64())));
-        backend.is_below_minimum.then(|| "fewer ready pods than min-ready".to_owned()).or(wait)
+        backend.shortfall().or(wait)
     }
 }
 

@@ -50,7 +50,8 @@ impl RouteMatch {
         // Snapshots and peers carry the hash, so it must not depend on the build.
         let text = serde_json::json!((path, sorted_unique(headers), sorted_unique(parameters), method)).to_string();
         let hash = *digest(&SHA256, text.as_bytes()).as_ref().first_chunk().expect("a digest has 32 octets");
-        u32::from_be_bytes(hash).max(RouteBranch::MATCH_ALL + 1)
+        let hash = (u32::from_be_bytes(hash) & !RouteBranch::OPT_IN).max(RouteBranch::MATCH_ALL + 1);
+        if self.headers.is_empty() && self.query_params.is_empty() { hash } else { hash | RouteBranch::OPT_IN }
     }
 
     /// Returns a path or a gRPC service with which a probe meets the conditions.

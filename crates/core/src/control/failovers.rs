@@ -174,7 +174,7 @@ impl Control {
                 None | Some(Reason::NoReadyEndpoint { .. }) => "no ready pod".to_owned(),
                 Some(reason) => reason.to_string(),
             }),
-            (Fitness::Reserve, false) => backend?.is_below_minimum.then(|| "fewer pods than min-ready".to_owned()),
+            (Fitness::Reserve, false) => backend?.shortfall(),
             (Fitness::Reserve, true) => forced_up(),
             (Fitness::Unready, true)
             | (Fitness::Working | Fitness::MassUnready | Fitness::WithoutAddress | Fitness::Absent, _) => None,

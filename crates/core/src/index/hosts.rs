@@ -8,12 +8,14 @@
 //! | `gateway_services` | search for the Service of a gateway |
 //! | `paths` | the rule for whether a cluster can serve a host name |
 //! | `requests` | division of the requests among routes and backends, by age and weight |
+//! | `parts` | HTTPS and single rules, which one cluster can lack while another serves them |
 //! | `backend` | addresses, ports and probes of the paths through one gateway |
 
 mod backend;
 mod gateway_services;
 mod listeners;
 mod owners;
+mod parts;
 mod paths;
 mod requests;
 mod sources;

@@ -128,6 +128,10 @@ pub enum Reason {
     OtherListener { gateway: GatewayKey, listener: String, port: NonZeroU16 },
     #[error("the Services with ready endpoints have only {percent} % of the weight in a rule of {route}")]
     LowReadyWeight { route: String, percent: u64 },
+    #[error("a rule of {route} has ready endpoints only in other clusters")]
+    RuleServedElsewhere { route: String },
+    #[error("{route} does not use the HTTPS listener, but another cluster serves the name with HTTPS")]
+    HttpsServedElsewhere { route: String },
     #[error("the gateway's Service {0} has no load balancer address")]
     GatewayWithoutLoadBalancer(ServiceKey),
     #[error("the listener {listener} of {gateway} is not programmed ({condition})")]
@@ -309,7 +313,9 @@ impl Reason {
                 Category::NotReady
             }
             RefusedGateway { .. } | OtherListener { .. } | LowReadyWeight { .. } => Category::NotReady,
-            GatewayWithoutLoadBalancer(_) => Category::NotReady,
+            GatewayWithoutLoadBalancer(_) | RuleServedElsewhere { .. } | HttpsServedElsewhere { .. } => {
+                Category::NotReady
+            }
             UnexposedGateway(_) | ServiceOfGateway => Category::Excluded,
             OutsideZones => Category::OutsideZones,
             Excluded { .. } | OtherClass { .. } | WithoutBackend => Category::Excluded,

@@ -94,6 +94,8 @@ pub struct RouteBranch {
 impl RouteBranch {
     /// Hash of the match that all requests meet.
     pub const MATCH_ALL: u32 = 0;
+    /// Bit that is set in the hash of a match with headers or query parameters, which most clients do not send.
+    pub const OPT_IN: u32 = 1 << 31;
 }
 
 /// Service to which a route forwards requests.
@@ -268,6 +270,8 @@ pub struct HostOrigin {
     pub is_behind_gateway: bool,
     /// Reason why this backend is not ready; `None` if it is.
     pub unready: Option<Reason>,
+    /// Reason why this backend serves only a part of what another cluster serves.
+    pub incomplete: Option<Reason>,
     /// True unless the application or its gateway is known to have no ready endpoint. If no backend of the host name is
     /// ready, answers prefer those with endpoints.
     pub has_endpoints: bool,

@@ -249,6 +249,27 @@ fn the_probes_of_all_names_start_after_that_of_their_gateway() {
 }
 
 #[test]
+fn only_the_name_whose_rule_has_lost_its_pods_gives_way() {
+    let mut all = Gateways::new(3, true, None, 0);
+    // The second rule of the name 2 differs between the clusters.
+    for (cluster, number, hash) in [(0, 0, 1), (1, 0, 1), (0, 2, 2), (1, 2, 3)] {
+        let mut route = all.route(number);
+        route.rules[0].backends.extend(all.route(1).rules.remove(0).backends);
+        let branch = |hash, backend| RouteBranch { matches: vec![hash], weights: vec![(Some(backend), 1)] };
+        let branches = vec![branch(RouteBranch::MATCH_ALL, 0), branch(hash, 1)];
+        route.rules[0].split = Some(Box::new(RequestSplit { branches, ..Default::default() }));
+        all.put(cluster, Object::Route(route));
+    }
+    for (has_pods, expected) in [(false, [1, 2]), (true, [2, 2])] {
+        all.set_pods(0, 2, has_pods);
+        all.finish();
+        let count = |name| query_addresses(all.control.publisher.reader(), View::External, name).len();
+        assert_eq!(["n0", "n2"].map(count), expected);
+    }
+    assert_eq!(all.control.publisher.sets().count(), 1);
+}
+
+#[test]
 fn sharing_changes_no_answer_probe_or_note() {
     for seed in 0..8 {
         let start = |shares| Gateways::new(NAMES, shares, (seed % 2 == 0).then_some("https"), seed / 2 % 2 * 30);

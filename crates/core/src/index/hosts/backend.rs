@@ -5,6 +5,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use super::owners::ClusterRules;
+use super::parts::{Part, missing_part};
 use super::paths::{Attachment, GatewayPort, Path, backend_fault, broken_port, is_below_minimum};
 use crate::index::cluster::ClusterObjects;
 use crate::model::probe_spec::{GRPC_HEALTH_SERVICE, ProbeMethod, ProbeSpec, RequestKind, is_grpc_route};
@@ -32,6 +33,8 @@ pub(super) struct BackendBuilder<'a> {
     pub has_application: bool,
     /// Ports on which other clusters have a ready path for the name.
     pub ports_elsewhere: Vec<NonZeroU16>,
+    /// Sorted parts that ready paths of other clusters serve, each with whether the gateway may be public.
+    pub parts_elsewhere: Vec<(Part, bool)>,
     pub notes: Vec<Note>,
 }
 
@@ -74,7 +77,7 @@ impl<'a> BackendBuilder<'a> {
     }
 
     /// Reports whether external clients may get an address of the path's gateway.
-    fn may_be_public(&self, path: &Path<'_>) -> bool {
+    pub fn may_be_public(&self, path: &Path<'_>) -> bool {
         let is_public =
             |address| self.cluster.ingress.visibility_of(address, path.is_internal) == Visibility::Everywhere;
         path.addresses.ips.iter().copied().any(is_public) || path.addresses.ips.is_empty() && !path.is_internal
@@ -124,6 +127,9 @@ impl<'a> BackendBuilder<'a> {
         let unready = unready.or_else(|| all.iter().find_map(|path| path.failing_rule.clone()));
         let routes = sorted_unique(all.iter().map(|path| path.route.key.clone()));
         prefer(&mut all, |path| path.is_accepted);
+        let is_served_elsewhere =
+            |part| self.parts_elsewhere.binary_search(&(part, self.may_be_public(used[0]))).is_ok();
+        let incomplete = missing_part(&all, &is_served_elsewhere).filter(|_| unready.is_none());
         prefer(&mut all, |path| path.ports.iter().any(|(port, _)| path.serves(*port)));
         let mut ports = sorted_unique(all.iter().flat_map(|path| path.ports.iter().copied()));
         // The default probe uses the first port, which should be the one that clients use.
@@ -149,7 +155,7 @@ impl<'a> BackendBuilder<'a> {
             is_internal: first.is_internal,
             ports: numbers.into_iter().map(|number| Port { name: None, protocol: Protocol::Tcp, number }).collect(),
             ready: unready.is_none(),
-            is_below_minimum: is_below_minimum(&used, self.objects),
+            is_below_minimum: incomplete.is_some() || is_below_minimum(&used, self.objects),
             overrides: annotations
                 .map(|annotations| annotations.overrides)
                 .fold(Default::default(), AnnotationOverrides::or),
@@ -161,6 +167,7 @@ impl<'a> BackendBuilder<'a> {
                 services: services.to_vec(),
                 is_behind_gateway: true,
                 unready,
+                incomplete,
                 has_endpoints: grade > Grade::WithoutEndpoints,
                 ..HostOrigin::default()
             })),

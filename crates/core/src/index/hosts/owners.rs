@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use super::backend::BackendBuilder;
 use super::gateway_services::has_gateway_label;
-use super::paths::rule_for;
+use super::parts::Part;
+use super::paths::{Path, rule_for};
 use super::requests::divide_requests;
 use crate::dns::names::Name;
 use crate::index::cluster::{ClusterObjects, ClusterRef};
@@ -69,7 +70,7 @@ impl HostRules {
         let is_named = *host != HostName::unnamed();
         let zone = is_named.then(|| self.retain_owners(host, &mut claims, &mut service.notes)).flatten();
         let has_application = claims.iter().any(|claim| claim.has_backends);
-        let mut parts = Vec::with_capacity(clusters.len());
+        let mut builders = Vec::with_capacity(clusters.len());
         for &(id, objects) in clusters {
             let routes: Vec<&Route> =
                 claims.iter().filter(|claim| claim.cluster == id).map(|claim| &claim.route).collect();
@@ -77,15 +78,16 @@ impl HostRules {
             let mut builder = BackendBuilder { zone_probe, has_application, ..self.builder(host, (id, objects)) };
             let mut paths: Vec<_> = routes.iter().flat_map(|route| builder.paths(route)).collect();
             divide_requests(host, &mut paths, objects);
-            parts.push((builder, routes, paths));
+            builders.push((builder, routes, paths));
         }
-        let working = sorted_unique(parts.iter().flat_map(|(builder, _, paths)| {
+        let working = sorted_unique(builders.iter().flat_map(|(builder, _, paths)| {
             let paths = paths.iter().filter(|path| path.grade == Grade::Ready);
             paths.flat_map(|path| &path.ports).map(|(port, _)| (*port, builder.id))
         }));
         let mut profile = NameProfile::default();
-        profile.add((has_application, parts.iter().map(|(_, _, paths)| paths.len()).sum::<usize>()));
-        for (mut builder, routes, paths) in parts {
+        profile.add((has_application, builders.iter().map(|(_, _, paths)| paths.len()).sum::<usize>()));
+        compare_parts(&mut builders, &mut profile);
+        for (mut builder, routes, paths) in builders {
             paths.iter().for_each(|path| profile.add((builder.id.0, &path.profile)));
             if paths.iter().any(|path| !path.broken_ports.is_empty()) {
                 builder.ports_elsewhere =
@@ -113,6 +115,7 @@ impl HostRules {
             zone_probe: None,
             has_application: false,
             ports_elsewhere: Vec::new(),
+            parts_elsewhere: Vec::new(),
             notes: Vec::new(),
         }
     }
@@ -177,6 +180,30 @@ impl HostRules {
             })
         });
         notes.extend(removed.map(|claim| claim.note(Reason::ServiceOfGateway)));
+    }
+}
+
+/// Finds the missing [parts](Part), and records for each cluster which of them the other clusters serve.
+fn compare_parts(clusters: &mut [(BackendBuilder<'_>, Vec<&Route>, Vec<Path<'_>>)], profile: &mut NameProfile) {
+    let all = || clusters.iter().flat_map(|(builder, _, paths)| paths.iter().map(move |path| (builder, path)));
+    let missing = sorted_unique(all().flat_map(|(_, path)| Part::missing_in(path)));
+    profile.add(missing.len());
+    if missing.is_empty() {
+        return;
+    }
+    // Only the positions of missing parts enter the profile, so that names with different rules can share it.
+    let position = |part| missing.binary_search(&part).ok();
+    let mut served = Vec::new();
+    for (builder, path) in all() {
+        for matches in [&path.served_matches, &path.failing_matches] {
+            profile.add(Vec::from_iter(matches.iter().filter_map(|hash| position(Part::Match(*hash)))));
+        }
+        let parts = Part::served_by(path).filter(|part| path.grade == Grade::Ready && position(*part).is_some());
+        served.extend(parts.map(|part| (builder.id, (part, builder.may_be_public(path)))));
+    }
+    for (builder, ..) in clusters {
+        builder.parts_elsewhere =
+            sorted_unique(served.iter().filter(|(id, _)| *id != builder.id).map(|(_, part)| *part));
     }
 }
 

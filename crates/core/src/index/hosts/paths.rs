@@ -54,6 +54,12 @@ pub(super) struct Path<'a> {
     pub grade: Grade,
     /// Fault of a rule that gets requests. Other routes on the same gateway cannot make up for it.
     pub failing_rule: Option<Reason>,
+    /// Hashes of the matches for single URL paths or methods whose requests the route gets, and for which it has ready endpoints.
+    pub served_matches: Vec<u32>,
+    /// Hashes of such matches without ready endpoints.
+    pub failing_matches: Vec<u32>,
+    /// True if the route uses only HTTP listeners, although its parent has an HTTPS listener for the host name.
+    pub skips_https: bool,
     /// Everything that the path takes from the route, its listeners and its backends.
     pub profile: NameProfile,
 }
@@ -93,7 +99,10 @@ impl<'a> Path<'a> {
         path.find_services(objects);
         [gateway, owner].into_iter().for_each(|own| path.check_programmed(own, is_confirmed));
         fault.into_iter().for_each(|reason| path.count_against(Grade::Doubtful, reason));
-        path.profile.add((owner.parent.as_ref().map(|_| &owner.programmed), listeners.len()));
+        let mut https = owner.listeners.iter().filter(|own| own.protocol == ListenerProtocol::Https);
+        path.skips_https = listeners.iter().all(|own| own.protocol == ListenerProtocol::Http)
+            && https.any(|own| own.host.as_ref().is_none_or(|name| name.covers(host)));
+        path.profile.add((owner.parent.as_ref().map(|_| &owner.programmed), listeners.len(), path.skips_https));
         listeners.iter().for_each(|own| path.profile.add((own.port, own.protocol, &own.programmed)));
         path.check_conditions(parent, objects);
         path.check_gateway(listeners, objects);
@@ -123,6 +132,9 @@ impl<'a> Path<'a> {
             unready: None,
             grade: Grade::Ready,
             failing_rule: None,
+            served_matches: Vec::new(),
+            failing_matches: Vec::new(),
+            skips_https: false,
         }
     }
 

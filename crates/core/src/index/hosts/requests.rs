@@ -24,29 +24,34 @@ pub(super) fn divide_requests(host: &HostName, paths: &mut [Path<'_>], objects: 
     for at in order {
         let path = &paths[at];
         let (mut rivals, mut has_requests, mut low_percent) = (Vec::new(), false, None);
+        let (mut served, mut failing) = (Vec::new(), Vec::new());
         for (number, branch) in branches(path.rule).iter().enumerate() {
             // On each port, only one listener has the name.
             let ports = path.ports.iter().map(|(port, _)| *port).filter(|port| path.serves(*port));
-            let mut is_decisive = false;
+            let low = ready_percent(path.rule, branch, objects).filter(|percent| *percent < 50);
             for (port, hash) in ports.flat_map(|port| branch.matches.iter().map(move |hash| (port, *hash))) {
                 let winner =
                     *winners.entry((path.gateway_key(), path.route.key.kind, port, hash)).or_insert((at, number));
                 if winner == (at, number) {
                     has_requests = true;
                     // A single backend for some paths or headers may be a preview that nobody needs.
-                    is_decisive |= hash == RouteBranch::MATCH_ALL || branch.weights.len() > 1;
+                    if hash == RouteBranch::MATCH_ALL || branch.weights.len() > 1 {
+                        low_percent = low_percent.or(low);
+                    }
+                    if hash != RouteBranch::MATCH_ALL && hash & RouteBranch::OPT_IN == 0 && !branch.weights.is_empty() {
+                        let matches = if low.is_some() { &mut failing } else { &mut served };
+                        matches.push(hash);
+                    }
                 } else if !rivals.contains(&winner.0) {
                     rivals.push(winner.0);
                 }
-            }
-            if is_decisive && low_percent.is_none() {
-                low_percent = ready_percent(path.rule, branch, objects).filter(|percent| *percent < 50);
             }
         }
         rivals.retain(|_| !has_requests);
         let best_rival = rivals.iter().map(|rival| &paths[*rival]).max_by_key(|rival| rival.grade);
         let fault = best_rival.and_then(|rival| Some((rival.grade, rival.unready.clone()?)));
         let path = &mut paths[at];
+        (path.served_matches, path.failing_matches) = (served, failing);
         fault.into_iter().for_each(|(grade, reason)| path.count_against(grade, reason));
         path.failing_rule =
             low_percent.map(|percent| Reason::LowReadyWeight { route: path.route.key.to_string(), percent });
