@@ -31,6 +31,10 @@ const DEADLINE: Duration = Duration::from_secs(180);
 /// Time for which the results must then stay the same. A probe fails twice within it.
 const OBSERVATION: Duration = Duration::from_secs(6);
 
+/// Kinds that Traefik must be able to list before it serves IngressRoutes.
+const TRAEFIK_KINDS: &str = "IngressRoute IngressRouteTCP IngressRouteUDP Middleware MiddlewareTCP ServersTransport \
+                             ServersTransportTCP TLSOption TLSStore TraefikService";
+
 const INSTALLATION: &str = "
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: traefik}, spec: {controllerName: traefik.io/gateway-controller}}
@@ -78,6 +82,7 @@ fn signpost_returns_a_cluster_if_traefik_serves_the_name() {
     let (directory, namespace) = (tempfile::tempdir().expect("a temporary directory"), NetworkNamespace::new());
     let (directory, cluster) = (directory.path(), Cluster::start_with("traefik", Controllers::None));
     let apply = applier(&cluster, directory);
+    install_traefik_crds(&cluster);
     cluster.install_gateway_crds();
     cluster.apply(INSTALLATION);
     apply(proxy_objects(true));
@@ -200,6 +205,23 @@ fn applier<'a>(cluster: &'a Cluster, directory: &Path) -> impl Fn(Vec<Value>) + 
     }
 }
 
+/// Defines the [`TRAEFIK_KINDS`] without schemas.
+fn install_traefik_crds(cluster: &Cluster) {
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    cluster.apply(&application::manifests(TRAEFIK_KINDS.split(' ').map(|kind| {
+        let plural = format!("{}s", kind.to_lowercase());
+        json!({
+            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+            "metadata": {"name": format!("{plural}.traefik.io")},
+            "spec": {
+                "group": "traefik.io", "scope": "Namespaced", "names": {"kind": kind, "plural": plural},
+                "versions": [{"name": "v1alpha1", "served": true, "storage": true, "schema": schema}],
+            },
+        })
+    })));
+    wait_for("the kind IngressRoute", DEADLINE, || cluster.try_kubectl(&["get", "ingressroutes.traefik.io"]));
+}
+
 /// Writes the statuses that the situations give their routes, as a former controller would have left them.
 fn write_former_statuses(cluster: &Cluster, situations: &BTreeMap<String, Situation>) {
     for (name, situation) in situations {
@@ -214,7 +236,7 @@ fn proxy_objects(is_ready: bool) -> Vec<Value> {
     let ports = json!([{"name": "web", "port": 80}, {"name": "websecure", "port": 443}]);
     let changes = json!({
         "gateway": null, "route": null, "service": null,
-        "loadBalancer": {"spec": {"ports": ports}},
+        "loadBalancer": {"metadata": {"annotations": {"signpost.dev/hostname": "$HOST"}}, "spec": {"ports": ports}},
         "slice": {"ports": ports, "endpoints": {"conditions": {"ready": is_ready}}},
     });
     application::objects("traefik", GATEWAY, changes.as_object().expect("a map"))
@@ -232,6 +254,7 @@ fn start_traefik(kubeconfig: &Path, directory: &Path, namespace: &NetworkNamespa
         // As in Traefik's chart.
         "--entryPoints.websecure.http.tls=true".to_owned(),
         "--providers.kubernetesIngress.ingressEndpoint.publishedService=traefik/web".to_owned(),
+        "--providers.kubernetesCRD.throttleDuration=500ms".to_owned(),
         "--providers.kubernetesIngress.throttleDuration=500ms".to_owned(),
         "--providers.kubernetesGateway.statusAddress.service.namespace=traefik".to_owned(),
         "--providers.kubernetesGateway.statusAddress.service.name=web".to_owned(),

@@ -169,3 +169,20 @@ exact-listener:
   works: true
   differs: A more specific listener has no route
   objects: {gateway: {spec: {listeners: [*http, {<<: *http, name: exact, hostname: $HOST}]}}, route: {spec: {parentRefs: {sectionName: http}}}}
+
+# IngressRoutes, with the recipe of docs/migration.md.
+recipe:
+  works: true
+  https: true
+  objects: &recipe
+    gateway: null
+    route: null
+    service: {metadata: {annotations: {signpost.dev/hostname: $HOST, external-dns.kubernetes.io/target: traefik.example.com}}}
+    other: &ingress-route
+      apiVersion: traefik.io/v1alpha1
+      kind: IngressRoute
+      spec: {entryPoints: [websecure], routes: &rules [{kind: Rule, match: 'Host(`$HOST`)', services: [{name: web, port: 80}]}]}
+recipe-http: {works: true, objects: {<<: *recipe, other: {<<: *ingress-route, spec: {entryPoints: [web], routes: *rules}}}}
+recipe-no-ready-pod: {works: false, https: true, objects: {<<: *recipe, slice: *unready}}
+recipe-pod-refuses: {works: false, https: true, differs: The pods are ready but fail, objects: {<<: *recipe, slice: {ports: {port: 8081}}}}
+recipe-no-ingress-route: {works: false, https: true, differs: An IngressRoute is missing, objects: {<<: *recipe, other: null}}
