@@ -206,7 +206,7 @@ impl Control {
 fn general_cause(fault: Fitness, is_recovery: bool) -> &'static str {
     let (failure, recovery) = match fault {
         Fitness::Working => ("priorities have changed", "priorities have changed"),
-        Fitness::Reserve => ("waiting for returnAfter", "min-ready and returnAfter are met"),
+        Fitness::Reserve => ("waiting for returnAfter", "no longer in reserve"),
         Fitness::MassUnready => ("most services became unready at once", "the cluster is no longer listed last"),
         Fitness::Drained => ("drained, or weight 0", "no longer drained"),
         Fitness::Failing => ("addresses fail their probes", "addresses pass their probes"),

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use bumpalo::Bump;
@@ -134,7 +135,7 @@ impl ClusterObjects {
     }
 
     /// Reports whether a port of a Service has `appProtocol: grpc`.
-    pub fn is_grpc_port(&self, key: &ServiceKey, port: std::num::NonZeroU16) -> bool {
+    pub fn is_grpc_port(&self, key: &ServiceKey, port: NonZeroU16) -> bool {
         let service = self.entries.read(&EntryKey::new(key)).service;
         service
             .is_some_and(|service| service.bindings.iter().any(|own| own.port == port && own.scheme.as_str() == "grpc"))

@@ -90,7 +90,7 @@ fn a_cluster_that_waits_recovers_when_the_traffic_returns() {
     all.set_pods(0, 1, true);
     expect(all, &[], [0, 1, 0]);
     all.control.wait(30);
-    expect(all, &["a starts serving n0.z.example: min-ready and returnAfter are met"], [0; 3]);
+    expect(all, &["a starts serving n0.z.example: no longer in reserve"], [0; 3]);
 }
 
 #[test]
