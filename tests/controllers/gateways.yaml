@@ -272,14 +272,9 @@ situations:
 # Situations in which Signpost's answer differs from the requests. A situation NAME-with-... tries the remedy.
 differences:
   # Signpost returns a failing cluster.
-  no-start-page-fails: The probe of / has never worked in any cluster, so it does not count.
-  grpc-behind-httproute-fails: The HTTP probe has never worked in any cluster, so it does not count.
-  policy-denies-all: The probe accepts the status 403.
-  used-path-without-pods: The probe requests /, which works.
-  route-leaves-https: The probe follows the route to port 80, but the clients use port 443.
-  passthrough-pod-refuses: A TLSRoute gets only the TCP probe.
   balancer-drops-all: After the restart, Signpost has never reached the address, so its silence does not count.
   # Signpost omits a serving cluster.
+  unused-path-without-pods: The objects are those of used-path-without-pods, and only the clients differ.
   slow-start-page: The start page takes longer than the probe's timeout.
   canary-without-service: ResolvedRefs is false.
   missing-mirror: ResolvedRefs is false.
