@@ -180,12 +180,18 @@ async function testWindow(tab, isFirst, isFull) {
 
 async function testFilters(tab, perPage, all) {
     const { page } = tab;
+    // These filters stop at a time limit, which a busy machine reaches with all services.
+    await tab.fill('#search', 'shop');
     await page.select('#state', 'unhealthy');
     await tab.has('the unhealthy services', '#count', '3 services of');
     await page.select('#state', '');
+    await tab.fill('#search', 'only-here');
     await page.select('#cluster', 'ireland');
-    await tab.has('the services of Ireland, which lacks one', '#count', `${(all - 1).toLocaleString('en')} services of`);
+    await tab.has('no service, because Ireland lacks it', '#count', '0 services of');
+    await page.select('#cluster', 'virginia');
+    await tab.has('the service in Virginia', '#count', '1 service of');
     await page.click('#clear');
+    await tab.has('all again', '#count', `${all.toLocaleString('en')} services`);
     await page.click('#next');
     await tab.has('the second page', '#page', `${perPage + 1} to ${2 * perPage}`);
     await page.click('#previous');
