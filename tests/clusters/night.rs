@@ -251,7 +251,7 @@ fn start_cluster(n: usize) -> Cluster {
     set_status(&cluster, "gateways", "gateway/public", &gateway_status(GATEWAYS[n]));
     add_route(&cluster, "HTTPRoute", "shop", &public_gateway(), &["shop.example.com"], "web");
     let ingresses = Vec::from_iter(Vec::from_iter(1..NAMES).chunks(50).map(ingress));
-    cluster.apply(&json!({"apiVersion": "v1", "kind": "List", "items": ingresses}).to_string());
+    cluster.apply_objects(&ingresses);
     let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": GATEWAYS[n]}]}}}).to_string();
     let mut patch = vec!["-n", "shop", "patch", "--subresource=status", "--type=merge", "-p", &status, "ingress"];
     patch.extend(ingresses.iter().filter_map(|ingress| ingress["metadata"]["name"].as_str()));

@@ -236,6 +236,12 @@ impl Cluster {
         self.try_apply(manifests).unwrap_or_else(|e| panic!("cluster {}: {e}\n{manifests}", self.name));
     }
 
+    /// Applies objects as separate documents. For an object of the kind List, kubectl would make the API server build its
+    /// OpenAPI v2 schema after each new CRD, which can exceed the time limit of a request on a loaded machine.
+    pub fn apply_objects(&self, objects: &[serde_json::Value]) {
+        self.apply(&objects.iter().map(|object| format!("---\n{object}\n")).collect::<String>());
+    }
+
     pub fn try_apply(&self, manifests: &str) -> Result<(), String> {
         // For existing objects, a patch from the OpenAPI schema would double the CPU time of kubectl.
         self.kubectl_with(User::Admin, &["apply", "--openapi-patch=false", "--filename=-"], manifests).map(drop)
@@ -245,7 +251,7 @@ impl Cluster {
         let directory = self.directory.path();
         let mut command: Command = command_in(None, &self.programs.kubectl, arguments);
         command.arg("--kubeconfig").arg(self.kubeconfig_for(user));
-        command.arg("--cache-dir").arg(directory.join("kubectl-cache")).arg("--request-timeout=30s");
+        command.arg("--cache-dir").arg(directory.join("kubectl-cache")).arg("--request-timeout=60s");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|e| format!("cannot run kubectl: {e}"))?;
         let mut stdin = child.stdin.take().expect("the standard input is piped");

@@ -63,7 +63,7 @@ impl Place<'_> {
     fn apply(self, objects: &[Value]) {
         let items: Vec<_> =
             objects.iter().map(|one| with(one.clone(), "metadata namespace", json!(self.namespace))).collect();
-        self.cluster.apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string());
+        self.cluster.apply_objects(&items);
     }
 
     fn run(self, command: &str) -> String {

@@ -40,7 +40,7 @@ fn forged_ballots_affect_only_the_vote_of_their_cluster() {
     let mut forge = || {
         sequence += 1;
         let items = Vec::from_iter((0..9).map(|n| lease(&format!("a{n}"), &json!(all_down).to_string(), sequence)));
-        forging_cluster.apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string());
+        forging_cluster.apply_objects(&items);
     };
     publish_hostile_objects(forging_cluster);
     wait_for("the forged ballots to count", TIMEOUT, || {
