@@ -377,8 +377,9 @@ limits:
   tcpConnections: 1024
   # Maximum number of open connections per external client, which is a /24 (IPv4) or /56 (IPv6) network.
   # Each address inside a cluster may use half of tcpConnections if that is more. 1 to tcpConnections. Default:
-  # 32, or tcpConnections if that is lower. A change needs a restart.
-  tcpConnectionsPerClient: 32
+  # null, which permits half of tcpConnections while less than 70 % of them are in use, and otherwise 32.
+  # A change needs a restart.
+  tcpConnectionsPerClient: null
   # Idle time after which a connection is closed. 1s to 1h. Default: 10s. On listeners with an internal view,
   # whose clients are resolvers that reuse connections, it is always 30s.
   tcpIdle: 10s

@@ -288,7 +288,7 @@ impl TestDaemon {
             let bound = net::bind(&listener, &config.limits, "listeners", &Default::default())?;
             let address = bound.address();
             let resources = net::Resources { reader: reader.clone(), metrics: Metrics::new(), query_log: None };
-            let mut serving = bound.serve(&resources, Connections::new(1, 1), stop.clone());
+            let mut serving = bound.serve(&resources, Connections::new(1, Some(1)), stop.clone());
             // The task ends with the listener.
             tokio::spawn(async move { while serving.next_exit().await.is_some() {} });
             Ok::<_, net::BindError>(address)

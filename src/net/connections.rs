@@ -1,6 +1,7 @@
 //! Limits for the open connections of all listeners and transports, and eviction of idle ones.
 
 use std::collections::{BTreeMap, HashMap};
+use std::fmt::Display;
 use std::future::poll_fn;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -15,6 +16,8 @@ use tokio::time::Instant;
 
 /// Minimum time between two warnings about refused connections.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Number of connections that each external client may always have, unless the configuration sets a limit.
+const ASSURED_PER_CLIENT: u32 = 32;
 
 /// Table of all open TCP connections. Clones share the same table.
 #[derive(Clone)]
@@ -22,7 +25,8 @@ pub struct Connections(Arc<ConnectionTable>);
 
 struct ConnectionTable {
     limit: usize,
-    per_client: u32,
+    /// Limit for each [`ClientKey::Network`]; `None`: it depends on the number of free connections.
+    per_client: Option<u32>,
     /// Limit for each [`ClientKey::Address`].
     per_resolver: u32,
     start: Instant,
@@ -39,7 +43,9 @@ struct ConnectionState {
     /// Connections that wait for their PROXY header or their client's certificate, oldest first.
     pending: BTreeMap<u64, Arc<OpenConnection>>,
     /// Time of the last warning about a resolver that has reached its limit.
-    last_warning: Option<Instant>,
+    last_resolver_warning: Option<Instant>,
+    /// The same for external clients, which must not suppress the warnings about resolvers.
+    last_network_warning: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -100,11 +106,11 @@ pub struct ConnectionPermit {
 
 impl Connections {
     /// Creates a table with a limit for all connections together and one for each external client. Both are at least 1.
-    pub fn new(limit: u32, per_client: u32) -> Connections {
+    pub fn new(limit: u32, per_client: Option<u32>) -> Connections {
         Connections(Arc::new(ConnectionTable {
             limit: usize::try_from(limit).unwrap_or(usize::MAX).max(1),
-            per_client: per_client.max(1),
-            per_resolver: per_client.max(limit / 2).max(1),
+            per_client: per_client.map(|count| count.max(1)),
+            per_resolver: per_client.unwrap_or(ASSURED_PER_CLIENT.min(limit)).max(limit / 2).max(1),
             start: Instant::now(),
             state: Mutex::default(),
             crowded: AtomicBool::new(false),
@@ -167,25 +173,31 @@ impl ConnectionTable {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reports whether the client has reached its limit. Warns if it is a resolver, whose own clients then get errors.
+    /// Reports whether the client has reached its limit, and warns, because the clients of a resolver then get errors.
     fn refuses(&self, state: &mut ConnectionState, client: ClientKey) -> bool {
         let open = state.clients.get(&client).copied().unwrap_or(0);
-        match client {
-            ClientKey::Proxy => false,
-            ClientKey::Network(_) => open >= self.per_client,
-            ClientKey::Address(_) if open < self.per_resolver => false,
-            ClientKey::Address(address) => {
-                if state.last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
-                    state.last_warning = Some(Instant::now());
-                    tracing::warn!(
-                        client = %address,
-                        open,
-                        "a resolver has too many TCP connections, closing its new ones: raise limits.tcpConnections"
-                    );
-                }
-                true
+        let (name, key, last_warning): (&dyn Display, _, _) = match &client {
+            ClientKey::Address(address) if open >= self.per_resolver => {
+                (address, "tcpConnections", &mut state.last_resolver_warning)
             }
+            ClientKey::Network(network) if open >= self.per_network(state) => {
+                let key = if self.per_client.is_some() { "tcpConnectionsPerClient" } else { "tcpConnections" };
+                (network, key, &mut state.last_network_warning)
+            }
+            ClientKey::Address(_) | ClientKey::Network(_) | ClientKey::Proxy => return false,
+        };
+        if last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+            *last_warning = Some(Instant::now());
+            tracing::warn!(client = %name, open, "a client has too many TCP connections, closing its new ones: raise limits.{key}");
         }
+        true
+    }
+
+    /// Returns the current limit of an external client. PowerDNS Recursor opens a connection for each query in flight, so
+    /// the default permits bursts. They end at 70 % of the table, before others are evicted or get shorter time-outs.
+    fn per_network(&self, state: &ConnectionState) -> u32 {
+        let has_room = state.open.len() * 10 < self.limit * 7;
+        self.per_client.unwrap_or(if has_room { self.per_resolver } else { self.per_resolver.min(ASSURED_PER_CLIENT) })
     }
 
     /// Counts a connection for its client, and makes room for it if the table is full.
@@ -318,7 +330,7 @@ mod tests {
 
     #[test]
     fn a_full_table_evicts_the_longest_idle_connection() {
-        let table = Connections::new(3, 10);
+        let table = Connections::new(3, Some(10));
         let mut permits = Vec::new();
         for n in 0..3 {
             permits.push(table.admit(key(n)).unwrap());
@@ -339,7 +351,7 @@ mod tests {
 
     #[test]
     fn connections_per_client_are_limited() {
-        let table = Connections::new(100, 2);
+        let table = Connections::new(100, Some(2));
         let first = table.admit(key(1)).unwrap();
         let _second = table.admit(key(1)).unwrap();
         assert!(table.admit(key(1)).is_none());
@@ -349,8 +361,16 @@ mod tests {
     }
 
     #[test]
+    fn bursts_leave_room_for_other_clients() {
+        let table = Connections::new(1000, None);
+        let bursts = [1, 2, 3].map(|client| Vec::from_iter((0..1000).map_while(|_| table.admit(key(client)))));
+        assert_eq!(bursts.each_ref().map(Vec::len), [500, 200, 32]);
+        assert_eq!(bursts[2][0].timeout(Duration::MAX, Duration::ZERO), Duration::MAX);
+    }
+
+    #[test]
     fn connections_of_a_proxy_count_for_its_clients() {
-        let table = Connections::new(100, 2);
+        let table = Connections::new(100, Some(2));
         let permits: Vec<_> = (0..5).map(|_| table.admit_pending()).collect();
         assert_eq!(
             permits.iter().map(|permit| permit.set_client(key(1))).collect::<Vec<_>>(),
@@ -365,7 +385,7 @@ mod tests {
 
     #[test]
     fn pending_connections_are_limited_and_do_not_affect_the_table() {
-        let table = Connections::new(2, 1);
+        let table = Connections::new(2, Some(1));
         let other = table.admit(key(1)).unwrap();
         let pending: Vec<_> = (0..3).map(|_| table.admit_pending()).collect();
         assert_eq!(pending.iter().map(is_evicted).collect::<Vec<_>>(), [true, false, false]);
@@ -381,7 +401,7 @@ mod tests {
 
     #[test]
     fn the_table_is_crowded_above_80_percent_until_below_70() {
-        let table = Connections::new(10, 100);
+        let table = Connections::new(10, Some(100));
         let (normal, crowded) = (Duration::from_secs(10), Duration::from_secs(1));
         let mut permits: Vec<_> = (0..8).map(|_| table.admit(key(0)).unwrap()).collect();
         assert_eq!(permits[0].timeout(normal, crowded), normal);

@@ -1,6 +1,6 @@
 //! Encrypted transports. They share the limits, time-outs and responders of DNS over TCP.
 //!
-//! `tcp` accepts the connections for TLS and HTTPS, and reads their PROXY header. After the handshake, it also serves DNS
+//! `tcp` accepts the connections for TLS and HTTPS, and reads a PROXY header before the handshake. It also serves DNS
 //! over TLS (RFC 7858), which has the same framing. `https` and `quic` receive each query on a stream of its own.
 
 mod certificates;
@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) use self::certificates::Identity;
 pub use self::certificates::{CertificateError, Certificates};
 use super::connections::{ClientKey, ConnectionPermit};
+use super::proxy_protocol::Proxies;
 use super::tcp::{TcpConnection, TcpService};
 use super::unix_time;
 use crate::metrics::CloseReason;
@@ -53,19 +54,32 @@ impl Session {
     }
 
     /// Performs the TLS handshake, and answers queries until the connection ends. `received` are the octets that were read
-    /// together with the PROXY header.
+    /// in search of a PROXY header. `header_from` is set if the peer is one of these proxies and has sent no header yet.
     pub async fn serve_tcp(
         mut self,
         stream: TcpStream,
         received: Vec<u8>,
         mut permit: ConnectionPermit,
+        header_from: Option<Proxies>,
     ) -> Result<CloseReason, CloseReason> {
         let identity = self.service.identity().ok_or(CloseReason::Shutdown)?;
         let (reader, writer) = stream.into_split();
         let stream = tokio::io::join(Cursor::new(received).chain(reader), writer);
-        let stream = self.handshake(&mut permit, TlsAcceptor::from(identity.server.clone()).accept(stream)).await?;
+        let mut stream = self.handshake(&mut permit, TlsAcceptor::from(identity.server.clone()).accept(stream)).await?;
+        if let Some(proxies) = header_from {
+            let client = tokio::select! {
+                biased;
+                reason = self.expiry(&mut permit, None) => return Err(reason),
+                header = proxies.read_from(self.peer.ip(), &mut stream) => header?.client,
+            };
+            self.service.admit_proxied(&permit, client)?;
+            self.peer = client.unwrap_or(self.peer);
+        }
         self.authenticate(&identity, stream.get_ref().1.peer_certificates().unwrap_or_default(), &permit)?;
         if self.service.protocol == Protocol::Https {
+            if stream.get_ref().1.alpn_protocol().is_none() {
+                self.handshake(&mut permit, https::require_http2(&mut stream)).await?;
+            }
             return https::serve(stream, &self, permit).await;
         }
         let connection = TcpConnection::new(stream, self.peer, permit, self.service.clone(), self.stop.clone());

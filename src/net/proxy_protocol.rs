@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use signpost_core::dns::wire::{ProxyHeader, ProxyHeaderError};
+use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::metrics::{CloseReason, UdpCounters};
 use signpost_core::dns::wire::batch::{BATCH, DatagramBatch, DatagramDrop};
@@ -34,6 +35,22 @@ impl Proxies {
             ProxyHeaderError::TooLong => CloseReason::LongProxyHeader,
             ProxyHeaderError::UnknownProxy => CloseReason::UnknownProxy,
         })
+    }
+
+    /// Reads the header of a proxy from a buffered stream, and nothing after it.
+    pub async fn read_from(
+        &self,
+        proxy: IpAddr,
+        stream: &mut (impl AsyncRead + Unpin),
+    ) -> Result<ProxyHeader, CloseReason> {
+        let mut octets = Vec::new();
+        loop {
+            let closed = if octets.is_empty() { CloseReason::PeerClosed } else { CloseReason::ConnectionLost };
+            octets.push(stream.read_u8().await.map_err(|_| closed)?);
+            if let Some(header) = self.read_first_octets(proxy, &octets)? {
+                return Ok(header);
+            }
+        }
     }
 
     /// Returns the header of a datagram, or `None` if it has none.

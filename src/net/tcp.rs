@@ -106,6 +106,16 @@ impl TcpService {
         }
         permit
     }
+
+    /// Admits the pending connection of a proxy for the client that its header names, unless a certificate must follow.
+    pub(super) fn admit_proxied(
+        &self,
+        permit: &ConnectionPermit,
+        client: Option<SocketAddr>,
+    ) -> Result<(), CloseReason> {
+        let key = || client.map_or(ClientKey::Proxy, |client| client_key(self, client.ip()));
+        (self.authenticates_clients() || permit.set_client(key())).then_some(()).ok_or(CloseReason::ClientLimit)
+    }
 }
 
 /// Pause after an error of accept(2), usually because of the limit of file descriptors. Connections that

@@ -80,7 +80,7 @@ fn serve_table(
 }
 
 fn start(address: &str) -> TestListener {
-    serve(bound(address, EXTERNAL), Connections::new(1024, 1024), CancellationToken::new())
+    serve(bound(address, EXTERNAL), Connections::new(1024, Some(1024)), CancellationToken::new())
 }
 
 fn start_streams(timing: StreamTiming, connections: Connections) -> TestListener {
@@ -90,7 +90,11 @@ fn start_streams(timing: StreamTiming, connections: Connections) -> TestListener
 /// Starts a listener as with the sockets of systemd. `stop` is the time that connections get when it stops.
 fn start_activated(stop: Duration) -> TestListener {
     let bound = BoundListener { is_activated: true, ..bound("127.0.0.1:0", EXTERNAL) };
-    serve(bound.with_timing(StreamTiming { stop, ..NO_TIMEOUTS }), Connections::new(10, 10), CancellationToken::new())
+    serve(
+        bound.with_timing(StreamTiming { stop, ..NO_TIMEOUTS }),
+        Connections::new(10, Some(10)),
+        CancellationToken::new(),
+    )
 }
 
 impl TestListener {
@@ -265,7 +269,7 @@ async fn queries_that_arrived_before_the_stop_are_answered() {
     stream.write_all(&frame(&query(100))).await.unwrap();
     let stop = CancellationToken::new();
     stop.cancel();
-    serve(bound, Connections::new(10, 10), stop).stop().await;
+    serve(bound, Connections::new(10, Some(10)), stop).stop().await;
     let mut buffer = [0; 2048];
     for (id, socket) in (0..).zip(&sockets) {
         let length = socket.recv(&mut buffer).expect("the server answers");
@@ -277,7 +281,7 @@ async fn queries_that_arrived_before_the_stop_are_answered() {
 
 #[tokio::test]
 async fn the_stop_ends_idle_workers_and_connections() {
-    let server = start_streams(NO_TIMEOUTS, Connections::new(10, 10));
+    let server = start_streams(NO_TIMEOUTS, Connections::new(10, Some(10)));
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     exchange_tcp(&mut stream, 1).await;
     exchange_udp(&connect_udp(server.address), 2);

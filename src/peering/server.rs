@@ -87,7 +87,12 @@ struct PeerReader {
 
 impl PeerServer {
     pub fn new(config: SharedConfig, copy: Arc<ClusterCopy>) -> Arc<PeerServer> {
-        Arc::new(PeerServer { config, copy, handshakes: Connections::new(MAX_HANDSHAKES, 1), state: Mutex::default() })
+        Arc::new(PeerServer {
+            config,
+            copy,
+            handshakes: Connections::new(MAX_HANDSHAKES, None),
+            state: Mutex::default(),
+        })
     }
 
     /// Serves connections until `stop`, and then ends their streams.

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use hickory_proto::op::{Message, OpCode, ResponseCode};
 use hickory_proto::rr::RecordType;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
+use signpost_core::dns::wire::LOCAL_PROXY_HEADER;
 use signpost_testkit::{check_equal, free_port, loopback, wait_for};
 
 use self::client::Client;
@@ -281,20 +282,42 @@ fn strangers_cannot_evict_the_connections_of_clusters() {
     assert!(clients.iter_mut().all(|client| first_address(client).is_ok()));
 }
 
+/// Starts a server that trusts one proxy. The clients in 127.2.0.0/16 belong to cluster-2.
+fn start_behind(proxy: &str) -> Server {
+    let keys = format!("view: bySource, proxyProtocol: [{proxy}/32]");
+    let (demo, addresses) = demo(&format!("{keys}, {PUBLIC}"), "");
+    demo.edit_config(&format!("quic, {keys}"), "quic");
+    demo.edit_config("name: cluster-2,", "name: cluster-2, clientCidrs: [127.2.0.0/16],");
+    Server { signpost: DemoServer::start(demo, &[]), addresses }
+}
+
 #[test]
-fn a_proxy_header_precedes_the_handshake() {
-    let (demo, addresses) = demo(&format!("view: bySource, proxyProtocol: [127.0.0.0/8], {PUBLIC}"), "");
-    demo.edit_config("quic, view: bySource, proxyProtocol: [127.0.0.0/8]", "quic");
-    demo.edit_config("name: cluster-2,", "name: cluster-2, clientCidrs: [10.2.0.0/16],");
-    let server = Server { signpost: DemoServer::start(demo, &[]), addresses };
-    let header = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\x0a\x02\0\x01\x7f\0\0\x01\x30\x39\x03\x55";
+fn a_proxy_sends_one_header_before_or_after_the_handshake() {
+    let (server, distrustful) = (start_behind("127.0.0.1"), start_behind("127.0.0.10"));
+    let header = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\x7f\x02\0\x01\x7f\0\0\x01\x30\x39\x03\x55";
     for transport in ["tls", "https"] {
-        let config = client::config(transport, &server.path("first"), None);
-        let client = Client::connect(transport, server.address(transport), config, header);
-        assert_eq!(query_once(client).as_deref(), Ok(OWN_ADDRESSES[1]));
-        assert!(query_once(server.connect(transport, "first", None)).is_err());
+        let query = |server: &Server, headers: [&[u8]; 2]| {
+            let config = client::config(transport, &server.path("first"), None);
+            query_once(Client::connect_with(transport, server.address(transport), config, headers))
+        };
+        assert_eq!(query(&server, [header, &[]]).as_deref(), Ok(OWN_ADDRESSES[1]));
+        assert_eq!(query(&server, [&[], header]).as_deref(), Ok(OWN_ADDRESSES[1]));
+        assert!(query(&server, [&[], &[]]).is_err());
+        // Over TLS, such a header is the start of a long message, and the test would wait for a time-out.
+        if transport == "https" {
+            assert!(query(&server, [&LOCAL_PROXY_HEADER, header]).is_err(), "the second header is from the client");
+            assert!(query(&distrustful, [&[], header]).is_err());
+        }
     }
+    server.wait_for_closed("proxy_header", 2);
     UdpSocket::bind(server.address("https")).expect("a listener on TCP leaves the UDP port free");
+}
+
+#[test]
+fn http2_needs_no_alpn() {
+    let server = Server::start(PUBLIC, "");
+    let without_alpn = client::config("tls", &server.path("first"), None);
+    query_once(Client::connect("https", server.address("https"), without_alpn, &[])).unwrap();
 }
 
 #[test]

@@ -142,22 +142,20 @@ fn burst(port: u16, count: u16) -> usize {
 }
 
 #[test]
-fn a_resolver_inside_a_cluster_may_use_half_of_all_tcp_connections() {
-    for (view, client_cidr, expected) in [
-        ("{internal: cluster-1}", "10.1.0.0/16", 100),
-        ("bySource", "127.0.0.0/8", 100),
-        ("bySource", "10.1.0.0/16", 32),
+fn a_resolver_may_use_half_of_all_tcp_connections() {
+    for (view, client_cidr, per_client, expected, client) in [
+        ("{internal: cluster-1}", "10.1.0.0/16", "32", 100, "client=127.0.0.1"),
+        ("bySource", "127.0.0.0/8", "32", 100, "client=127.0.0.1"),
+        ("bySource", "10.1.0.0/16", "32", 32, "client=127.0.0.0/24"),
+        ("bySource", "10.1.0.0/16", "null", 100, "client=127.0.0.0/24"),
     ] {
         let demo = demo();
         demo.edit_config("view: {internal: cluster-1}", &format!("view: {view}"));
         demo.edit_config("demo/cluster-1,", &format!("demo/cluster-1, clientCidrs: [{client_cidr}],"));
-        demo.write_config(&format!("{}limits: {{tcpConnections: 200, tcpIdle: 60s}}\n", demo.read_config()));
+        let limits = format!("limits: {{tcpConnections: 200, tcpConnectionsPerClient: {per_client}, tcpIdle: 60s}}\n");
+        demo.write_config(&(demo.read_config() + &limits));
         let server = DemoServer::start(demo, &[]);
         assert_eq!(burst(server.ports.external, 110), expected, "{view}, {client_cidr}");
-        if expected == 100 {
-            wait_for("one warning", DEADLINE, || {
-                server.find_log_line(&["too many TCP connections", "client=127.0.0.1"])
-            });
-        }
+        wait_for("one warning", DEADLINE, || server.find_log_line(&["too many TCP connections", client]));
     }
 }

@@ -431,8 +431,6 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
         udp_workers: 3,
         udp_receive_buffer: 65_536,
         tcp_connections: 20,
-        // Limited by `tcp_connections`, which is lower than the default.
-        tcp_connections_per_client: 20,
         tcp_idle: Duration::from_millis(1500),
         sync_wait: Duration::ZERO,
         objects_per_cluster: 9,

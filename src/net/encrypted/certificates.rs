@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use signpost_core::settings::{Listener, Protocol, TlsSettings};
 use signpost_kube::Expiry;
 use tokio_rustls::rustls::crypto::ring::{Ticketer, default_provider};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor, UnixTime, alg_id};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::{Error, RootCertStore, ServerConfig};
@@ -24,6 +25,8 @@ use crate::files::{POLL_INTERVAL, watch};
 
 /// Maximum size of a file in bytes, which is also that of a Kubernetes Secret.
 const MAX_FILE_SIZE: u64 = 1 << 20;
+/// Length in octets of the SubjectPublicKeyInfo of RSA keys with 2048 to 8192 bits, which ring accepts.
+const RSA_KEY_INFO: RangeInclusive<usize> = 288..=1060;
 
 /// Certificates of all encrypted listeners. Clones share them.
 #[derive(Clone, Default)]
@@ -204,6 +207,11 @@ impl Identity {
             let mut roots = RootCertStore::empty();
             let added = authorities.iter().try_for_each(|authority| roots.add(authority.clone()));
             added.map_err(|error| CertificateError::new(file, error))?;
+            if let Some(index) = roots.roots.iter().position(|authority| !has_supported_key(authority)) {
+                let advice = "use P-256, P-384, Ed25519, or RSA with 2048 to 8192 bits";
+                let problem = format!("the key of certificate {} is not supported: {advice}", index + 1);
+                return Err(CertificateError::new(file, problem));
+            }
             // Without hints, strangers do not learn the names of the authorities.
             let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
             verifier =
@@ -241,6 +249,16 @@ impl Identity {
         let (own, intermediates) = chain.split_first()?;
         self.verifier.verify_client_cert(own, intermediates, UnixTime::now()).is_ok().then_some(own)
     }
+}
+
+/// Reports whether the signatures of an authority can be verified. rustls accepts any authority, and then refuses its clients.
+fn has_supported_key(authority: &TrustAnchor<'_>) -> bool {
+    let key: &[u8] = &authority.subject_public_key_info;
+    // The identifier of the key's algorithm follows one octet each for its tag and length.
+    let is_of = |algorithm: &[u8]| key.get(2..).is_some_and(|rest| rest.starts_with(algorithm));
+    let supported = default_provider().signature_verification_algorithms.all;
+    supported.iter().any(|algorithm| is_of(algorithm.public_key_alg_id().as_ref()))
+        && (!is_of(alg_id::RSA_ENCRYPTION.as_ref()) || RSA_KEY_INFO.contains(&key.len()))
 }
 
 /// Returns the certificates in the content of a file: at least one.

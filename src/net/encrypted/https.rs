@@ -6,8 +6,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use h2::RecvStream;
 use h2::server::{Builder, SendResponse};
 use http::header::{ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE};
-use http::{Method, Request, Response, StatusCode};
-use tokio::io::{AsyncRead, AsyncWrite};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use tokio::io::{self, AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
 use super::{MAX_QUERY, MAX_STREAMS, Session, records};
@@ -19,6 +19,23 @@ const PATH: &str = "/dns-query";
 const MEDIA_TYPE: &str = "application/dns-message";
 /// Maximum size of a request's headers in octets. With GET, they contain the query in base64.
 const MAX_HEADERS: u32 = 8192;
+/// Start of the connection preface of HTTP/2 (RFC 9113 section 3.4).
+const PREFACE: &[u8] = b"PRI * HTTP/2.0";
+const HTTP1_RESPONSE: &[u8] =
+    b"HTTP/1.1 505 HTTP Version Not Supported\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
+    DNS over HTTPS needs HTTP/2.\n";
+
+/// Checks that a client without ALPN begins with HTTP/2. Others get an error in HTTP/1.1, which they can show.
+pub(super) async fn require_http2(stream: &mut (impl AsyncBufRead + AsyncWrite + Unpin)) -> io::Result<()> {
+    if stream.fill_buf().await?.iter().zip(PREFACE).all(|(found, expected)| found == expected) {
+        return Ok(());
+    }
+    stream.write_all(HTTP1_RESPONSE).await?;
+    stream.shutdown().await?;
+    // Closing a connection with unread data resets it, which can destroy the response.
+    let _ = io::copy_buf(stream, &mut io::sink()).await;
+    Err(io::Error::other("the client does not use HTTP/2"))
+}
 
 /// Answers requests until the connection ends.
 pub(super) async fn serve(
@@ -96,10 +113,16 @@ async fn read_query(mut request: Request<RecvStream>) -> Result<Vec<u8>, StatusC
         query = BASE64_URL_SAFE_NO_PAD.decode(text).map_err(|_| StatusCode::BAD_REQUEST)?;
     } else if request.method() != Method::POST {
         return Err(StatusCode::METHOD_NOT_ALLOWED);
-    } else if request.headers().get(CONTENT_TYPE).is_none_or(|value| value != MEDIA_TYPE) {
+    } else if !request.headers().get(CONTENT_TYPE).is_some_and(is_dns_message) {
         return Err(StatusCode::UNSUPPORTED_MEDIA_TYPE);
     }
     if query.len() > MAX_QUERY { Err(StatusCode::URI_TOO_LONG) } else { Ok(query) }
+}
+
+/// Reports whether a content type is [`MEDIA_TYPE`], in any case and with any parameters (RFC 9110 section 8.3.1).
+fn is_dns_message(content_type: &HeaderValue) -> bool {
+    let media_type = content_type.as_bytes().split(|octet| *octet == b';').next().unwrap_or_default();
+    media_type.trim_ascii().eq_ignore_ascii_case(MEDIA_TYPE.as_bytes())
 }
 
 /// Reads a request's body. h2 frees the flow-control window when the request ends, so all unanswered bodies of a connection

@@ -17,9 +17,9 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{FINAL_READ_TIMEOUT, TcpService, client_key};
+use super::{FINAL_READ_TIMEOUT, TcpService};
 use crate::metrics::CloseReason;
-use crate::net::connections::{ClientKey, ConnectionPermit};
+use crate::net::connections::ConnectionPermit;
 use crate::net::encrypted::Session;
 use crate::net::proxy_protocol::Proxies;
 use crate::net::unix_time;
@@ -33,6 +33,8 @@ const MAX_UNSENT: usize = 64 * 1024;
 const SMALL_BUFFER: usize = 512;
 /// Maximum time for the peer to close the connection after this server's FIN: the longest usual round trip.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
+/// First octet of a TLS connection (RFC 8446 section 5.1). A PROXY header starts with another one.
+const TLS_HANDSHAKE: u8 = 22;
 
 pub(in crate::net) struct TcpConnection<S> {
     stream: S,
@@ -76,13 +78,20 @@ enum WaitResult {
 }
 
 impl TcpConnection<TcpStream> {
-    /// Reads the PROXY header, which is not encrypted, and then serves TLS or HTTPS until the connection ends.
+    /// Reads a PROXY header that precedes the handshake, and then serves TLS or HTTPS until the connection ends.
     pub async fn run_encrypted(mut self) -> Result<CloseReason, CloseReason> {
-        let opened = Instant::now();
+        let (opened, mut header_from) = (Instant::now(), None);
         if let Some(proxies) = self.service.proxies.clone() {
-            self.read_proxy_header(&proxies, ReadPhase::FirstMessage { opened }).await?;
+            let phase = ReadPhase::FirstMessage { opened };
+            self.receive(phase).await?;
+            if proxies.contains(self.peer.ip()) && self.input.first() == Some(&TLS_HANDSHAKE) {
+                header_from = Some(proxies);
+            } else {
+                self.read_proxy_header(&proxies, phase).await?;
+            }
         }
-        Session::new(self.service, self.peer, self.stop, opened).serve_tcp(self.stream, self.input, self.permit).await
+        let session = Session::new(self.service, self.peer, self.stop, opened);
+        session.serve_tcp(self.stream, self.input, self.permit, header_from).await
     }
 }
 
@@ -170,11 +179,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
             stopping |= self.receive(phase).await? == WaitResult::Stop;
         };
         self.input.drain(..header.length);
-        if proxies.contains(self.peer.ip()) && !self.service.authenticates_clients() {
-            let key = header.client.map_or(ClientKey::Proxy, |client| client_key(&self.service, client.ip()));
-            if !self.permit.set_client(key) {
-                return Err(CloseReason::ClientLimit);
-            }
+        if proxies.contains(self.peer.ip()) {
+            self.service.admit_proxied(&self.permit, header.client)?;
         }
         if let Some(client) = header.client {
             self.peer = client;

@@ -59,7 +59,7 @@ fn answer_metric(transport: &str, view: &str) -> String {
 #[tokio::test]
 async fn datagrams_of_proxies_have_headers() {
     for address in ["127.0.0.1:0", "0.0.0.0:0"] {
-        let server = start_behind_proxies(address, &["127.0.0.2/32"], Connections::new(10, 10));
+        let server = start_behind_proxies(address, &["127.0.0.2/32"], Connections::new(10, Some(10)));
         for (id, (peer, header, effect)) in (0..).zip(proxy_cases()) {
             let metric = match effect {
                 Effect::Answer(view) => answer_metric("udp", view),
@@ -88,7 +88,7 @@ async fn datagrams_of_proxies_have_headers() {
 
 #[tokio::test]
 async fn a_proxy_and_its_client_can_have_different_address_families() {
-    let server = start_behind_proxies("[::1]:0", &["::1/128"], Connections::new(10, 10));
+    let server = start_behind_proxies("[::1]:0", &["::1/128"], Connections::new(10, Some(10)));
     let socket = connect_udp(server.address);
     for (id, client) in (0..).zip(["192.0.2.7", "2001:db8::7", "::ffff:192.0.2.7"]) {
         socket.send(&[proxy_header(client, 0), query(id)].concat()).unwrap();
@@ -102,7 +102,7 @@ async fn a_proxy_and_its_client_can_have_different_address_families() {
 
 #[tokio::test]
 async fn connections_of_proxies_start_with_a_header() {
-    let server = start_behind_proxies("127.0.0.1:0", &["127.0.0.2/32"], Connections::new(10, 10));
+    let server = start_behind_proxies("127.0.0.1:0", &["127.0.0.2/32"], Connections::new(10, Some(10)));
     for (peer, header, effect) in proxy_cases() {
         let mut stream = connect_from(peer, server.address).await;
         let metric = match effect {
@@ -131,7 +131,7 @@ async fn connections_of_proxies_start_with_a_header() {
 
 #[tokio::test]
 async fn a_header_may_arrive_in_parts() {
-    let server = start_behind_proxies("127.0.0.1:0", &["127.0.0.2/32"], Connections::new(10, 10));
+    let server = start_behind_proxies("127.0.0.1:0", &["127.0.0.2/32"], Connections::new(10, Some(10)));
     let mut stream = connect_from("127.0.0.2", server.address).await;
     stream.set_nodelay(true).unwrap();
     for octet in [proxy_header("192.0.2.7", 5), frame(&query(1))].concat() {
@@ -156,7 +156,7 @@ async fn query_through_proxy(server: SocketAddr, client: &str, id: u16) -> TcpSt
 
 #[tokio::test]
 async fn connections_are_limited_per_client_of_a_proxy() {
-    let server = start_behind_proxies("127.0.0.1:0", &["127.0.0.2/32"], Connections::new(10, 1));
+    let server = start_behind_proxies("127.0.0.1:0", &["127.0.0.2/32"], Connections::new(10, Some(1)));
     let connect = |client, id| query_through_proxy(server.address, client, id);
     let mut first = connect("198.51.100.7", 1).await;
     assert_answers(&read_answer(&mut first).await, 1);
@@ -171,7 +171,7 @@ async fn connections_are_limited_per_client_of_a_proxy() {
 
 #[tokio::test]
 async fn a_client_of_a_proxy_at_its_limit_evicts_nobody() {
-    let server = start_behind_proxies("127.0.0.1:0", &["127.0.0.2/32"], Connections::new(2, 1));
+    let server = start_behind_proxies("127.0.0.1:0", &["127.0.0.2/32"], Connections::new(2, Some(1)));
     let connect = |client, id| query_through_proxy(server.address, client, id);
     let mut idle = connect("203.0.113.7", 1).await;
     assert_answers(&read_answer(&mut idle).await, 1);

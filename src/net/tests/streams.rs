@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test]
 async fn pipelined_queries_are_answered_in_order() {
-    let server = start_streams(NO_TIMEOUTS, Connections::new(10, 10));
+    let server = start_streams(NO_TIMEOUTS, Connections::new(10, Some(10)));
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     let all: Vec<u8> = (0..10_000).flat_map(|id| frame(&query(id))).collect();
     let (mut reader, mut writer) = stream.split();
@@ -31,7 +31,7 @@ async fn pipelined_queries_are_answered_in_order() {
 
 #[tokio::test]
 async fn slow_and_long_messages_are_answered() {
-    let server = start_streams(NO_TIMEOUTS, Connections::new(10, 10));
+    let server = start_streams(NO_TIMEOUTS, Connections::new(10, Some(10)));
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream.set_nodelay(true).unwrap();
     for octet in frame(&query(1)) {
@@ -49,7 +49,7 @@ async fn slow_and_long_messages_are_answered() {
 
 #[tokio::test]
 async fn a_non_query_closes_the_connection_after_pending_answers() {
-    let server = start_streams(NO_TIMEOUTS, Connections::new(10, 10));
+    let server = start_streams(NO_TIMEOUTS, Connections::new(10, Some(10)));
     for (count, nonsense) in (1..).zip([&[][..], &[0; 11], &[0x80; 40]]) {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
         let mut octets = frame(&query(1));
@@ -66,7 +66,7 @@ async fn a_non_query_closes_the_connection_after_pending_answers() {
 
 #[tokio::test]
 async fn closes_are_counted_by_reason() {
-    let server = start_streams(NO_TIMEOUTS, Connections::new(10, 10));
+    let server = start_streams(NO_TIMEOUTS, Connections::new(10, Some(10)));
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     exchange_tcp(&mut stream, 1).await;
     drop(stream);
@@ -80,7 +80,8 @@ async fn closes_are_counted_by_reason() {
 
 #[tokio::test]
 async fn the_first_message_has_a_timeout() {
-    let server = start_streams(StreamTiming { first_message: SHORT_TIMEOUT, ..NO_TIMEOUTS }, Connections::new(10, 10));
+    let server =
+        start_streams(StreamTiming { first_message: SHORT_TIMEOUT, ..NO_TIMEOUTS }, Connections::new(10, Some(10)));
     let mut silent = TcpStream::connect(server.address).await.unwrap();
     let mut slow = TcpStream::connect(server.address).await.unwrap();
     slow.write_all(&frame(&query(1))[..9]).await.unwrap();
@@ -92,7 +93,7 @@ async fn the_first_message_has_a_timeout() {
 
 #[tokio::test]
 async fn later_messages_have_a_timeout() {
-    let server = start_streams(StreamTiming { message: SHORT_TIMEOUT, ..NO_TIMEOUTS }, Connections::new(10, 10));
+    let server = start_streams(StreamTiming { message: SHORT_TIMEOUT, ..NO_TIMEOUTS }, Connections::new(10, Some(10)));
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     exchange_tcp(&mut stream, 1).await;
     stream.write_all(&[0]).await.unwrap();
@@ -122,7 +123,7 @@ async fn pass_time(duration: Duration) {
 
 #[tokio::test]
 async fn lost_segments_do_not_close_the_connection() {
-    let server = start_streams(StreamTiming::new(EXTERNAL, &limits()), Connections::new(10, 10));
+    let server = start_streams(StreamTiming::new(EXTERNAL, &limits()), Connections::new(10, Some(10)));
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     server.wait_until("an open connection", |s| s.connections.open() == 1).await;
     // The first message, and later ones that are interrupted in their length and in their header.
@@ -143,7 +144,7 @@ async fn lost_segments_do_not_close_the_connection() {
 #[tokio::test]
 async fn incomplete_messages_time_out_sooner_if_the_table_is_crowded() {
     let timing = StreamTiming { message_crowded: SHORT_TIMEOUT, ..NO_TIMEOUTS };
-    let server = start_streams(timing, Connections::new(10, 10));
+    let server = start_streams(timing, Connections::new(10, Some(10)));
     let mut slow = Vec::new();
     for id in 0..8 {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
@@ -163,7 +164,7 @@ async fn incomplete_messages_time_out_sooner_if_the_table_is_crowded() {
 
 #[tokio::test]
 async fn an_idle_connection_is_closed() {
-    let server = start_streams(StreamTiming { idle: SHORT_TIMEOUT, ..NO_TIMEOUTS }, Connections::new(10, 10));
+    let server = start_streams(StreamTiming { idle: SHORT_TIMEOUT, ..NO_TIMEOUTS }, Connections::new(10, Some(10)));
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     exchange_tcp(&mut stream, 1).await;
     assert_closed(&mut stream).await;
@@ -174,7 +175,7 @@ async fn an_idle_connection_is_closed() {
 #[tokio::test]
 async fn each_query_restarts_the_idle_time() {
     let idle = Duration::from_secs(100);
-    let server = start_streams(StreamTiming { idle, ..NO_TIMEOUTS }, Connections::new(10, 10));
+    let server = start_streams(StreamTiming { idle, ..NO_TIMEOUTS }, Connections::new(10, Some(10)));
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     for id in 0..5 {
         exchange_tcp(&mut stream, id).await;
@@ -188,7 +189,8 @@ async fn each_query_restarts_the_idle_time() {
 
 #[tokio::test]
 async fn idle_connections_are_closed_sooner_if_the_table_is_crowded() {
-    let server = start_streams(StreamTiming { idle_crowded: SHORT_TIMEOUT, ..NO_TIMEOUTS }, Connections::new(10, 10));
+    let server =
+        start_streams(StreamTiming { idle_crowded: SHORT_TIMEOUT, ..NO_TIMEOUTS }, Connections::new(10, Some(10)));
     let mut streams = Vec::new();
     for id in 0..8 {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
@@ -205,7 +207,7 @@ async fn idle_connections_are_closed_sooner_if_the_table_is_crowded() {
 
 #[tokio::test]
 async fn a_full_table_closes_the_connection_idle_longest() {
-    let server = start_streams(NO_TIMEOUTS, Connections::new(2, 10));
+    let server = start_streams(NO_TIMEOUTS, Connections::new(2, Some(10)));
     let mut streams = Vec::new();
     for id in 0..2 {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
@@ -226,7 +228,7 @@ async fn a_full_table_closes_the_connection_idle_longest() {
 
 #[tokio::test]
 async fn connections_per_client_are_limited() {
-    let server = start_streams(NO_TIMEOUTS, Connections::new(10, 2));
+    let server = start_streams(NO_TIMEOUTS, Connections::new(10, Some(2)));
     let mut first = TcpStream::connect(server.address).await.unwrap();
     exchange_tcp(&mut first, 1).await;
     let mut second = TcpStream::connect(server.address).await.unwrap();
@@ -243,7 +245,7 @@ async fn on_internal_listeners_the_limit_is_per_address() {
     let inside = ViewRule::Fixed(View::Internal(ClusterId(0)));
     for (view, admitted) in [(inside, true), (EXTERNAL, false)] {
         let bound = bound("127.0.0.1:0", view).with_timing(NO_TIMEOUTS);
-        let server = serve(bound, Connections::new(10, 1), CancellationToken::new());
+        let server = serve(bound, Connections::new(10, Some(1)), CancellationToken::new());
         let mut one = connect_from("127.0.0.2", server.address).await;
         exchange_tcp(&mut one, 1).await;
         let mut neighbour = connect_from("127.0.0.3", server.address).await;
@@ -260,7 +262,7 @@ async fn on_internal_listeners_the_limit_is_per_address() {
 
 #[tokio::test]
 async fn a_peer_that_never_reads_does_not_delay_others() {
-    let server = start_streams(StreamTiming { write: SHORT_TIMEOUT, ..NO_TIMEOUTS }, Connections::new(10, 10));
+    let server = start_streams(StreamTiming { write: SHORT_TIMEOUT, ..NO_TIMEOUTS }, Connections::new(10, Some(10)));
     let socket = TcpSocket::new_v4().unwrap();
     // With a small buffer, the server's send buffer fills up quickly.
     socket.set_recv_buffer_size(4096).unwrap();

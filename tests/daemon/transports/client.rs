@@ -63,6 +63,16 @@ impl Client {
         config: Arc<ClientConfig>,
         header: &[u8],
     ) -> Result<Client, String> {
+        Client::connect_with(transport, server, config, [header, &[]])
+    }
+
+    /// Opens a connection, and sends octets before and after the TLS handshake.
+    pub fn connect_with(
+        transport: &str,
+        server: SocketAddr,
+        config: Arc<ClientConfig>,
+        [before, after]: [&[u8]; 2],
+    ) -> Result<Client, String> {
         run(async {
             if transport == "quic" {
                 let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(config)?));
@@ -72,8 +82,9 @@ impl Client {
             let stream = TcpStream::connect(server).await?;
             stream.set_nodelay(true)?;
             let mut stream = BufWriter::new(stream);
-            stream.write_all(header).await?;
-            let stream = TlsConnector::from(config).connect(SERVER_NAME.try_into()?, stream).await?;
+            stream.write_all(before).await?;
+            let mut stream = TlsConnector::from(config).connect(SERVER_NAME.try_into()?, stream).await?;
+            stream.write_all(after).await?;
             if transport == "tls" {
                 return Ok(Client::Tls(Box::new(stream)));
             }

@@ -1,9 +1,14 @@
-//! Encrypted queries of real programs: CoreDNS, unbound, dig, kdig and curl.
+//! Encrypted queries of real programs: CoreDNS, unbound, PowerDNS Recursor, dnsdist, dig, kdig and curl.
 
 use std::collections::BTreeSet;
 
+use rustix::process::Signal;
 use signpost_testkit::dig::Dig;
+use signpost_testkit::namespace::NetworkNamespace;
+use signpost_testkit::process::{Process, ProcessOptions};
 use signpost_testkit::resolvers::{DnsServer, DnsServerConfig};
+use signpost_testkit::sandbox::{self, Sandbox};
+use signpost_testkit::signpost::metric;
 
 use super::*;
 use crate::server::{addresses, send_query};
@@ -108,8 +113,15 @@ fn https_reports_errors_and_the_lifetime_of_answers() {
     reload(&server.signpost, APPLIED);
     let query = BASE64_URL_SAFE_NO_PAD.encode(encode_query(0, SERVICE, RecordType::A));
     let post = "/dns-query -H content-type:application/dns-message --data-binary";
+    fs::write(server.path("first/query"), encode_query(0, SERVICE, RecordType::A)).unwrap();
+    let post_as = |content_type: &str| format!("/dns-query -H 'content-type: {content_type}' --data-binary @query");
     for (request, expected) in [
         (format!("/dns-query?a=b\\&dns={query}"), "cache-control: private, max-age=77"),
+        (post_as("Application/DNS-Message"), "HTTP/2 200"),
+        (post_as("application/dns-message ; charset=utf-8"), "HTTP/2 200"),
+        (post_as("application/dns-messages"), "HTTP/2 415"),
+        (format!("/dns-query?dns={query} --no-alpn"), "HTTP/1.1 505"),
+        (format!("{post} @query --no-alpn"), "HTTP/1.1 505"),
         ("/".to_owned(), "HTTP/2 404"),
         ("/dns-query".to_owned(), "HTTP/2 400"),
         ("/dns-query?dns=*".to_owned(), "HTTP/2 400"),
@@ -123,4 +135,114 @@ fn https_reports_errors_and_the_lifetime_of_answers() {
         let (Ok(head) | Err(head)) = run(&server, &command);
         assert!(head.contains(expected), "{request:.80}: {head}");
     }
+}
+
+#[test]
+#[ignore = "needs root and PowerDNS Recursor: run `make test`"]
+fn powerdns_recursor_loses_no_query_of_a_burst_over_tls() {
+    const CONNECTIONS: usize = 50;
+    let sandbox = Sandbox::with_namespace(NetworkNamespace::privileged());
+    sandbox.create_certificate("IP:127.0.0.1");
+    sandbox.write("zone", "$TTL 300\n@ SOA ns.test. host 1 1h 1h 1w 30\n@ NS ns.test.\n* A 192.0.2.1\n");
+    sandbox.write(
+        "signpost.yaml",
+        "zones: [{name: example.com, schema: static, file: zone}]\n\
+         listeners: [{addresses: ['127.0.0.1:853'], transport: tls, tls: {certificate: server.pem, key: server.pem.key}}]\n",
+    );
+    let signpost = sandbox.spawn("signpost", &format!("{PROGRAM} serve"));
+    // The port 853 selects TLS. Without the variables, each connection would load the authorities of the system.
+    let recursor = sandbox.spawn(
+        "recursor",
+        "SSL_CERT_FILE=server.pem SSL_CERT_DIR=. pdns_recursor --config-dir=. --socket-dir=. --threads=1 --dnssec=off \
+         --security-poll-suffix= --disable-syslog --hint-file=no --network-timeout=90000 --max-total-msec=90000 \
+         --forward-zones=example.com=127.0.0.1:853",
+    );
+    sandbox.wait_for_listener(&signpost, "127.0.0.1:853");
+    wait_for("the resolver", sandbox::DEADLINE, || {
+        recursor
+            .check_running()
+            .and(sandbox.shell("dig +short +time=1 @127.0.0.1 first.example.com | grep -x 192.0.2.1"))
+    });
+    // The pause replaces a long round trip, during which the resolver opens one connection for each query.
+    signpost.signal(Signal::STOP);
+    let (socket, mut ids) = (sandbox.namespace.enter(|| UdpSocket::bind(loopback(0))).unwrap(), 0_u16..);
+    socket.set_read_timeout(Some(sandbox::DEADLINE)).and_then(|()| socket.connect(loopback(53))).unwrap();
+    // A busy resolver drops some queries.
+    wait_for("the connections", sandbox::DEADLINE, || {
+        let missing =
+            CONNECTIONS.saturating_sub(sandbox.shell("ss -Htn state established dport = :853")?.lines().count());
+        for id in ids.by_ref().take(missing.min(5)) {
+            let mut query = Message::from_vec(&encode_query(id, &format!("n{id}.example.com"), RecordType::A)).unwrap();
+            query.metadata.recursion_desired = true;
+            socket.send(&query.to_vec().unwrap()).unwrap();
+        }
+        check_equal(missing, 0)
+    });
+    signpost.signal(Signal::CONT);
+    let has_failed = |_: &usize| {
+        let mut buffer = [0; 512];
+        let length = socket.recv(&mut buffer).expect("an answer");
+        Message::from_vec(&buffer[..length]).unwrap().answers.is_empty()
+    };
+    let failures = (0..CONNECTIONS).filter(has_failed).count() as f64;
+    let metrics = sandbox.shell("curl --silent --noproxy '*' 127.0.0.1:8055/metrics").unwrap();
+    let closed = |cause: &str| metric(&metrics, &format!("signpost_tcp_connections_closed_total{{cause=\"{cause}\"}}"));
+    assert_eq!(closed("client_limit"), Some(0.0));
+    // On an overloaded machine, the resolver can be too slow for some handshakes.
+    assert!(Some(failures) <= closed("first_message_timeout"), "{failures} queries failed: {}", recursor.log());
+}
+
+#[test]
+#[ignore = "needs dig and dnsdist: run `make test`"]
+fn dnsdist_passes_on_its_clients_over_tls_and_https() {
+    let server = start_behind("127.0.0.1");
+    for (transport, option) in [("tls", ""), ("https", "dohPath = '/dns-query'")] {
+        let (address, directory) = (loopback(free_port()), &server.path("first"));
+        let config = format!(
+            "setSecurityPollSuffix('')\nsetMaxTCPClientThreads(1)\nsetLocal('{address}')\n\
+             newServer({{address = '{}', useProxyProtocol = true, checkName = '{ZONE}.', checkType = 'SOA', mustResolve = true, \
+             checkTimeout = 30000, tls = 'openssl', subjectName = '{SERVER_NAME}', caStore = 'ca.crt', {option}}})\n",
+            server.address(transport)
+        );
+        fs::write(directory.join("dnsdist.conf"), config).unwrap();
+        let arguments = ["--supervised", "--disable-syslog", "-C", "dnsdist.conf"].map(String::from).to_vec();
+        let dnsdist = Process::start(ProcessOptions {
+            name: transport,
+            program: "dnsdist".as_ref(),
+            arguments,
+            directory,
+            namespace: None,
+        });
+        for (client, is_internal) in [("127.2.0.1", true), ("127.3.0.1", false)] {
+            let dig = Dig::at(address).with(&format!("-b{client}"));
+            let found = wait_for("an answer", DEADLINE, || dig.addresses(SERVICE, "A").map_err(|_| dnsdist.log()));
+            assert_eq!(found[0].to_string() == OWN_ADDRESSES[1], is_internal, "{transport} {client}: {found:?}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs openssl: run `make test`"]
+fn an_authority_with_an_unsupported_key_fails_the_check() {
+    let server = Server::start(BY_CERTIFICATE, "");
+    run(&server, "cp ca.crt old.crt").unwrap();
+    for (key, is_supported) in [
+        ("ec -pkeyopt ec_paramgen_curve:P-384", true),
+        ("ed25519", true),
+        ("rsa:2048", true),
+        ("ec -pkeyopt ec_paramgen_curve:P-521", false),
+        ("ed448", false),
+        ("rsa:1024", false),
+    ] {
+        run(
+            &server,
+            &format!("openssl req -x509 -newkey {key} -noenc -subj /CN=ca -keyout ca.key | cat old.crt - >ca.crt"),
+        )
+        .unwrap();
+        let result = run(&server, &format!("{PROGRAM} check --config {}", server.signpost.demo.config().display()));
+        assert_eq!(result.is_ok(), is_supported, "{key}: {result:?}");
+        assert!(result.err().is_none_or(|text| text.contains("ca.crt: the key of certificate 2 is not supported")));
+    }
+    let is_logged = || check_equal(server.signpost.log().concat().contains("certificate 2 is not supported"), true);
+    wait_for("a warning", DEADLINE, is_logged);
 }

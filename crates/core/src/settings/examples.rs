@@ -57,7 +57,7 @@ impl Config {
         let limits = Limits {
             udp_receive_buffer: 0,
             tcp_connections: 1,
-            tcp_connections_per_client: 1,
+            tcp_connections_per_client: Some(1),
             tcp_idle: Duration::ZERO,
             sync_wait: Duration::ZERO,
             objects_per_cluster: 10_000,

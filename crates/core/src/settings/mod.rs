@@ -209,7 +209,8 @@ pub struct Limits {
     pub tcp_connections: u32,
     /// Maximum number of open TCP connections per external client, which is a /24 or /56 network. An address inside a
     /// cluster may use half of `tcp_connections` if that is more.
-    pub tcp_connections_per_client: u32,
+    /// `None`: the limit depends on the number of free connections.
+    pub tcp_connections_per_client: Option<u32>,
     /// Idle time after which a connection is closed, on listeners with the view `external` or `bySource`.
     pub tcp_idle: Duration,
     /// Maximum time to wait after the start for the data of all clusters. Until then, queries are not
@@ -244,8 +245,7 @@ impl Limits {
             tcp_connections,
             tcp_connections_per_client: at
                 .key("tcpConnectionsPerClient")
-                .number(1..=u64::from(tcp_connections), "connections (as many as `tcpConnections`)")
-                .unwrap_or(tcp_connections.min(32)),
+                .number(1..=u64::from(tcp_connections), "connections (as many as `tcpConnections`)"),
             // A shorter time would not allow a second query, and a longer one would fill the server with unused connections.
             tcp_idle: at.key("tcpIdle").duration(1..=3600).unwrap_or(Duration::from_secs(10)),
             sync_wait: at.key("syncWait").duration(0..=600).unwrap_or(Duration::from_secs(30)),
