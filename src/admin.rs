@@ -193,6 +193,8 @@ async fn show_status(State(state): State<AdminState>) -> Response {
     let mut status = ServerStatus { not_ready: state.readiness.reasons(), federation, ..status.unwrap_or_default() };
     status.problems.extend(state.rate_limit.problem(Instant::now()));
     status.problems.extend(state.reloads.problems(&state.config.load().config));
+    let active = state.config.load();
+    status.problems.extend(crate::config::signing::validation_problems(&active.config, &active.zones));
     let expiries = state.cluster_secrets.expiries();
     status.problems.extend(expiries.iter().filter(|end| end.is_near).map(|end| format!("clusterSecrets: {end}")));
     report(&state, &status)

@@ -218,7 +218,7 @@ enum Command {
         #[command(flatten)]
         options: DirectiveOptions,
     },
-    /// Show, create and replace the DNSSEC keys of zones, and create keys for peers.
+    /// Show, create, import, export and replace the DNSSEC keys of zones, and create keys for peers.
     ///
     /// Without a command, shows the keys in the directory, the DS record that each parent zone needs, and the next step of a
     /// rollover.

@@ -1,4 +1,4 @@
-//! `signpost keys`: creates DNSSEC keys, shows them, and replaces them without an interruption. It also creates the keys of peers.
+//! `signpost keys`: creates, shows, imports, exports and replaces DNSSEC keys. It also creates the keys of peers.
 
 use std::fmt::{self, Display};
 use std::fs;
@@ -12,8 +12,8 @@ use signpost_core::dns::dnssec::{Algorithm, SigningKey};
 use signpost_core::dns::names::Name;
 
 use super::{Output, OutputFormat};
-use crate::config::{KeyFile, parse_path, peer_key, shell_word};
-use crate::diagnose::parse_stub;
+use crate::config::{KeyFile, parse_path, peer_key, shell_word, transfer};
+use crate::diagnose::{dnssec, parse_stub, system_resolver};
 use crate::setup::rollover;
 
 #[derive(Debug, clap::Args)]
@@ -41,6 +41,32 @@ enum KeysCommand {
         /// TTL of the DNSKEY records in seconds. Each stage of a rollover lasts at least this long.
         #[arg(long, value_name = "SECONDS", default_value_t = KeyFile::DEFAULT_TTL)]
         ttl: u32,
+    },
+    /// Take over the key of a zone that BIND or Knot signs, so that its DS record can stay.
+    ///
+    /// The old server must still serve the zone, because its DNSKEY and DS records select the key.
+    Import {
+        /// Name of the zone.
+        #[arg(long, value_parser = Name::parse)]
+        zone: Name,
+        /// Directory with the K*.private files of BIND or the *.pem files of Knot, or one such file.
+        #[arg(value_parser = parse_path)]
+        source: PathBuf,
+        /// Resolver that is asked for the records, or the old server of a private zone. Default: that of the system.
+        #[arg(long, value_name = "ADDRESS[:PORT]", value_parser = parse_stub)]
+        resolver: Option<SocketAddr>,
+        /// TTL of the DNSKEY records in seconds. Each stage of a rollover lasts at least this long.
+        #[arg(long, value_name = "SECONDS", default_value_t = KeyFile::DEFAULT_TTL)]
+        ttl: u32,
+    },
+    /// Write the key of a zone in the format of BIND, so that BIND or Knot can take over the zone.
+    Export {
+        /// Name of the zone.
+        #[arg(long, value_parser = Name::parse)]
+        zone: Name,
+        /// Directory for the public key (K*.key), the private key (K*.private) and BIND's state (K*.state).
+        #[arg(value_parser = parse_path)]
+        target: PathBuf,
     },
     /// Take the next step of a rollover, which replaces the key of a zone.
     ///
@@ -137,10 +163,21 @@ pub fn run(arguments: &KeysArgs) -> Result<String, String> {
             };
         }
         Some(KeysCommand::Generate { zone, algorithm, ttl }) => {
-            KeyFile::create(directory, zone, (*algorithm).into(), *ttl)?;
+            hidden_from_git(directory, || KeyFile::create(directory, zone, (*algorithm).into(), *ttl))?;
             let step = format!(
                 "Give all instances this file, and `dnssec: {{keys: {}}}` in the zone. When they all sign, add the DS record.",
                 directory.display()
+            );
+            vec![report(directory, zone, Some(step))?]
+        }
+        Some(KeysCommand::Import { zone, source, resolver, ttl }) => {
+            vec![import(directory, zone, source, *resolver, *ttl)?]
+        }
+        Some(KeysCommand::Export { zone, target }) => {
+            let file = hidden_from_git(target, || transfer::export(directory, zone, target))?;
+            let step = format!(
+                "Wrote {} with its .key and .state files. The new server must sign all records with this key.",
+                file.display()
             );
             vec![report(directory, zone, Some(step))?]
         }
@@ -152,6 +189,43 @@ pub fn run(arguments: &KeysArgs) -> Result<String, String> {
         }
     };
     Output { format: arguments.format }.text(&KeysReport { zones })
+}
+
+fn import(
+    directory: &Path,
+    zone: &Name,
+    source: &Path,
+    resolver: Option<SocketAddr>,
+    ttl: u32,
+) -> Result<ZoneKeysReport, String> {
+    let resolver = resolver.or_else(system_resolver).ok_or("the system has no resolver: name one with --resolver")?;
+    let published = dnssec::published_keys(resolver, zone)
+        .map_err(|error| format!("the keys of {zone} are unknown: {error}; see --resolver"))?;
+    let key = published.find_private_key(zone, source)?;
+    let keys = hidden_from_git(directory, || KeyFile::create_with(directory, zone, key, ttl))?;
+    let mut step =
+        format!("Give all instances this file, and `dnssec: {{keys: {}}}` in the zone. ", directory.display());
+    step += match published.ds.is_empty() {
+        true => "No DS record was found: check that the parent or the trust anchor has the one above.",
+        false => "The parent already has the DS record.",
+    };
+    let others = published.dnskeys.iter().filter(|dnskey| dnskey.len() > 4 && **dnskey != keys.active.dnskey);
+    let records = Vec::from_iter(others.map(|dnskey| transfer::dnskey_record(zone, dnskey)));
+    if !records.is_empty() {
+        step += "\nUntil the move is complete, the zone file needs the other keys of the old server:\n";
+        step += &records.join("\n");
+    }
+    report(directory, zone, Some(step))
+}
+
+/// Calls `write`, which puts private keys into `directory`. If that creates the directory, makes git ignore it.
+fn hidden_from_git<T>(directory: &Path, write: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    let (is_new, file) = (!directory.exists(), directory.join(".gitignore"));
+    let written = write()?;
+    if is_new {
+        fs::write(&file, "*\n").map_err(|error| format!("{}: cannot be written: {error}", file.display()))?;
+    }
+    Ok(written)
 }
 
 fn list_zones(directory: &Path) -> Result<Vec<Name>, String> {

@@ -3,8 +3,10 @@
 //! One file has the keys and the stage of their rollover, so that each step replaces them together. It is a valid key of a
 //! Kubernetes Secret. Errors never contain its content.
 
+pub mod transfer;
+
 use std::fs::OpenOptions;
-use std::io::{ErrorKind, Write};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -53,17 +55,17 @@ pub struct PrivateKey {
 impl KeyFile {
     pub const DEFAULT_TTL: u32 = 3_600;
 
-    /// Writes the first file of a zone, with one new key. It never replaces a file, because a DS record may depend on it.
+    /// Writes the first file of a zone, with one new key.
     pub fn create(directory: &Path, zone: &Name, algorithm: Algorithm, ttl: u32) -> Result<ZoneKeys, String> {
-        let signing = PrivateKey::generate(algorithm)?;
+        KeyFile::create_with(directory, zone, PrivateKey::generate(algorithm)?, ttl)
+    }
+
+    /// Writes the first file of a zone. It never replaces a file, because a DS record may depend on it.
+    pub fn create_with(directory: &Path, zone: &Name, signing: PrivateKey, ttl: u32) -> Result<ZoneKeys, String> {
         let file = KeyFile { zone: zone.to_string(), ttl, signing, next: None, previous: None, wait_until: None };
         let (keys, path) = (file.keys()?, KeyFile::path(directory, zone));
-        let write = || {
-            create_private_directory(directory)?;
-            let mut new = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(&path)?;
-            new.write_all(file.to_json().as_bytes()).and_then(|()| new.sync_all())
-        };
-        write().map(|()| keys).map_err(|error| match path.exists() && error.kind() == ErrorKind::AlreadyExists {
+        let written = create_private_directory(directory).and_then(|()| write_new(&path, &file.to_json()));
+        written.map(|()| keys).map_err(|error| match path.exists() && error.kind() == ErrorKind::AlreadyExists {
             true => format!("{} exists: `signpost keys rollover` replaces its key", path.display()),
             false => format!("{}: cannot be written: {error}", path.display()),
         })
@@ -109,6 +111,12 @@ impl KeyFile {
     pub fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).expect("the file has only texts and numbers") + "\n"
     }
+}
+
+/// Writes a file that does not exist yet, and that only its owner can read.
+fn write_new(path: &Path, text: &str) -> io::Result<()> {
+    let mut new = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)?;
+    new.write_all(text.as_bytes()).and_then(|()| new.sync_all())
 }
 
 impl PrivateKey {

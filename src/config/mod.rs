@@ -13,6 +13,7 @@ mod machine;
 pub mod peer_key;
 #[cfg(test)]
 mod schema_tests;
+pub mod signing;
 mod yaml;
 mod zone_file;
 
@@ -29,7 +30,7 @@ pub use signpost_core::settings::values::is_topology;
 use signpost_core::settings::{Config, DEFAULT_ADMIN_PORT, Listeners};
 
 pub use self::federate::{FederateConfig, MemberConfig, SECRET_NAMESPACE};
-pub use self::keys::{KeyFile, PrivateKey};
+pub use self::keys::{KeyFile, PrivateKey, transfer};
 use self::machine::ThisMachine;
 pub use self::zone_file::{load_zone, zone_data};
 

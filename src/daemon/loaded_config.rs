@@ -3,14 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use signpost_core::dns::dnssec::check_zone_data;
 use signpost_core::dns::zonefile::{self, ZoneData, ZoneFileError};
 use signpost_core::settings::Config;
 use signpost_core::table::GeoMap;
 use tracing::warn;
 
 use super::{DaemonError, LocationFilesReport, read_location_files};
-use crate::config::{ConfigOrigin, zone_data};
+use crate::config::{ConfigOrigin, signing, zone_data};
 use crate::net::Certificates;
 use crate::source::access::digest_kubeconfigs;
 
@@ -46,8 +45,9 @@ impl LoadedConfig {
         if let Some(problem) = zonefile::check_delegations(&zones, &[]).first() {
             return Err(DaemonError::Zone(problem.to_string()));
         }
-        let mut signed = config.zones.iter().zip(&zones).filter(|(zone, _)| zone.dnssec.is_some());
-        signed.try_for_each(|(_, data)| check_zone_data(data)).map_err(DaemonError::Zone)?;
+        for (zone, data) in config.zones.iter().zip(&zones) {
+            signing::check_records(zone, data).map_err(DaemonError::Zone)?;
+        }
         let certificates = Certificates::load(&config.listeners).map_err(DaemonError::Certificate)?;
         let (geo_map, location_files) = read_location_files(&config);
         Ok(LoadedConfig { config: Arc::new(config), zones: Arc::new(zones), geo_map, location_files, certificates })
@@ -56,6 +56,9 @@ impl LoadedConfig {
     pub(super) fn log_warnings(&self) {
         for warning in self.zones.iter().flat_map(|zone| &zone.warnings) {
             warn!("{warning}");
+        }
+        for problem in signing::validation_problems(&self.config, &self.zones) {
+            warn!("{problem}");
         }
         // The other warnings concern listeners and the locations of their clients.
         if self.config.is_publishing {

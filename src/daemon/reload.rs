@@ -17,7 +17,7 @@ use super::tasks::TaskName;
 use super::{
     Daemon, DaemonError, LISTENERS, bind_peers, key_files, notify_supervisor, read_location_files, start_driver,
 };
-use crate::config::ActiveConfig;
+use crate::config::{ActiveConfig, signing};
 use crate::metrics::ReloadResult;
 use crate::net::{self, BoundListener};
 use crate::source::dispatch::PreparedSource;
@@ -106,6 +106,10 @@ impl Daemon {
             warn!("{warning}");
         }
         let zones = self.admin_state.config.load().zones.clone();
+        let known = signing::validation_problems(&self.config, &zones);
+        for problem in signing::validation_problems(&config, &zones).iter().filter(|problem| !known.contains(problem)) {
+            warn!("{problem}");
+        }
         let loaded = LoadedConfig { config, zones, geo_map, location_files, certificates: self.certificates.clone() };
         self.apply(PreparedReload { loaded, sources, secrets: None, bound: Vec::new(), peer_listener: None }).await
     }

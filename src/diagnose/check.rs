@@ -13,6 +13,7 @@ use signpost_core::model::{
 use signpost_core::settings::{ClusterConfig, Config, Schema, ZoneConfig};
 use signpost_core::table::{IngressAddresses, is_exported_to};
 
+use crate::config::signing;
 use crate::daemon::{self, LoadedConfig, Offline};
 use crate::net::Certificates;
 use crate::report::explain::CandidateOrigin;
@@ -87,6 +88,7 @@ impl CheckReport {
         if zones.len() < config.zones.len() {
             return;
         }
+        self.problems.extend(signing::validation_problems(config, &zones));
         let loaded =
             LoadedConfig { config: config.clone(), zones: Arc::new(zones), geo_map, location_files, certificates };
         let offline = Offline::new(loaded, contents);
@@ -107,7 +109,10 @@ impl CheckReport {
         let (mut zones, mut invalid) = (Vec::new(), Vec::new());
         for zone in &config.zones {
             match crate::config::zone_data(config, zone) {
-                Ok(data) => zones.push(data),
+                Ok(data) => {
+                    self.problems.extend(signing::check_records(zone, &data).err());
+                    zones.push(data);
+                }
                 Err(problem) => {
                     self.problems.push(problem.to_string());
                     invalid.push(zone.name.clone());

@@ -5,15 +5,22 @@ use std::net::SocketAddr;
 
 use hickory_proto::rr::{Record, RecordType};
 use hickory_proto::serialize::binary::BinEncodable;
-use signpost_core::dns::dnssec::{SigningKey, ZoneKeys};
+use signpost_core::dns::dnssec::{self, SigningKey, ZoneKeys, key_tag};
 use signpost_core::dns::names::Name;
+use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::settings::ZoneConfig;
 
 use super::Finding;
 use super::lookup::{ask, find_name_servers};
+use crate::config::transfer::PublishedKeys;
 
 /// Checks a zone. `servers` are the addresses of its name servers in the zone file.
-pub(super) fn check(zone: &ZoneConfig, mut servers: Vec<SocketAddr>, resolver: Option<SocketAddr>) -> Vec<Finding> {
+pub(super) fn check(
+    zone: &ZoneConfig,
+    data: &ZoneData,
+    mut servers: Vec<SocketAddr>,
+    resolver: Option<SocketAddr>,
+) -> Vec<Finding> {
     let (name, resolver) = (&zone.name, resolver.ok_or_else(|| "the system has no resolver".to_owned()));
     let Some(dnssec) = &zone.dnssec else {
         let records = resolver.and_then(|resolver| ask(resolver, &name.to_string(), RecordType::DS));
@@ -25,20 +32,22 @@ pub(super) fn check(zone: &ZoneConfig, mut servers: Vec<SocketAddr>, resolver: O
         .extend(resolver.clone().and_then(|resolver| find_name_servers(resolver, [name.clone()])).unwrap_or_default());
     servers.sort();
     servers.dedup();
-    let check_server = |server: SocketAddr| match check_keys(server, name, &dnssec.keys) {
+    let check_server = |server: SocketAddr| match check_keys(server, name, &dnssec.keys, data.foreign_keys()) {
         Ok(()) => Finding::passed(format!("{} has the keys of this instance", server.ip())),
         Err(error) if ask(server, &name.to_string(), RecordType::SOA).is_err() => Finding::warned(error),
         Err(error) => Finding::failed(error),
     };
     let mut findings = Vec::from_iter(servers.into_iter().map(check_server));
     match resolver.and_then(|resolver| parent_ds(resolver, name)) {
-        Ok(parents) => findings.extend(parents.iter().map(|(server, ds)| check_ds(*server, ds, name, &dnssec.keys))),
+        Ok(parents) => findings.extend(parents.iter().map(|(server, ds)| check_ds(*server, ds, data, &dnssec.keys))),
         Err(error) => findings.push(Finding::warned(format!("DS record not checked: {error}"))),
     }
     findings
 }
 
-fn check_ds(server: SocketAddr, records: &[Record], zone: &Name, keys: &ZoneKeys) -> Finding {
+fn check_ds(server: SocketAddr, records: &[Record], data: &ZoneData, keys: &ZoneKeys) -> Finding {
+    let zone = &data.apex;
+    let is_foreign = |ds: &Record| data.foreign_keys().iter().any(|key| dnssec::is_ds_of(&rdata(ds), zone, key));
     let (server, wanted) = (format!("the parent's name server {}", server.ip()), keys.active.ds_record(zone));
     match keys.all().find(|key| records.iter().any(|record| is_ds_of(record, zone, key))) {
         Some(key) if *key == keys.active => {
@@ -50,32 +59,56 @@ fn check_ds(server: SocketAddr, records: &[Record], zone: &Name, keys: &ZoneKeys
         None if records.is_empty() => {
             Finding::warned(format!("{server} has no DS record, so nobody validates: add {wanted}"))
         }
+        None if records.iter().any(is_foreign) => {
+            Finding::failed(format!("{server} has only the DS record of the other signer: keep it, and add {wanted}"))
+        }
         None => Finding::failed(format!(
             "{server} has a DS record of an unknown key, so validating resolvers reject the zone: replace it by {wanted}"
         )),
     }
 }
 
-/// Checks that a name server publishes these keys, and signs with the same one.
-pub fn check_keys(server: SocketAddr, zone: &Name, keys: &ZoneKeys) -> Result<(), String> {
-    let published = Vec::from_iter(keys.all().map(|key| &key.dnskey));
-    for (rtype, wanted) in [(RecordType::DNSKEY, &published[..]), (RecordType::CDNSKEY, &published[..1])] {
-        let found = ask(server, &zone.to_string(), rtype)?;
-        let is_wanted = |record: &Record| record.data.to_bytes().is_ok_and(|rdata| wanted.contains(&&rdata));
-        if found.len() != wanted.len() || !found.iter().all(is_wanted) {
-            return Err(format!(
-                "the name server {} has other keys: give all instances the same key file",
-                server.ip()
-            ));
-        }
-    }
-    Ok(())
+/// Checks that a name server publishes `keys` and the `foreign` keys of another signer, and is in the same stage of a rollover.
+pub fn check_keys(server: SocketAddr, zone: &Name, keys: &ZoneKeys, foreign: &[Vec<u8>]) -> Result<(), String> {
+    let wanted = Vec::from_iter(keys.all().map(|key| &key.dnskey).chain(foreign).cloned());
+    let found = ask_rdata(server, zone, RecordType::DNSKEY)?;
+    let difference = if let Some(key) = wanted.iter().find(|key| !found.contains(key)) {
+        format!("it lacks {}", key_tag(key))
+    } else if let Some(key) = found.iter().find(|key| !wanted.contains(key)) {
+        format!("it also has {}", key_tag(key))
+    } else if keys.other.is_some() && ask_rdata(server, zone, RecordType::CDNSKEY)? != wanted[..1] {
+        format!("it has no CDNSKEY record for {}", keys.active.tag)
+    } else {
+        return Ok(());
+    };
+    let advice = match keys.other {
+        Some(_) => "a rollover also needs a zone file without DNSKEY records",
+        None => "during a move, each signer also needs the DNSKEY records of the other",
+    };
+    let server = server.ip();
+    Err(format!(
+        "the name server {server} has other keys ({difference}): give all instances the same key file; {advice}"
+    ))
 }
 
-/// Returns true if a DS record belongs to `key`. Parents may use another digest type, for which only the tag is compared.
+/// Returns the RDATA of the records with one type at the apex of a zone.
+fn ask_rdata(server: SocketAddr, zone: &Name, rtype: RecordType) -> Result<Vec<Vec<u8>>, String> {
+    Ok(ask(server, &zone.to_string(), rtype)?.iter().map(rdata).collect())
+}
+
+/// Returns the DNSKEY and DS records that a resolver has for a zone.
+pub fn published_keys(resolver: SocketAddr, zone: &Name) -> Result<PublishedKeys, String> {
+    let ask = |rtype| ask_rdata(resolver, zone, rtype);
+    Ok(PublishedKeys { dnskeys: ask(RecordType::DNSKEY)?, ds: ask(RecordType::DS)? })
+}
+
+fn rdata(record: &Record) -> Vec<u8> {
+    record.data.to_bytes().unwrap_or_default()
+}
+
+/// Returns true if a DS record belongs to `key`.
 pub fn is_ds_of(record: &Record, zone: &Name, key: &SigningKey) -> bool {
-    let (found, own) = (record.data.to_bytes().unwrap_or_default(), key.ds(zone));
-    found == own || found.get(..3) == own.get(..3) && found.get(3) != own.get(3)
+    dnssec::is_ds_of(&rdata(record), zone, &key.dnskey)
 }
 
 /// Returns the DS records at each name server of the parent zone. A resolver could have old ones.

@@ -61,6 +61,9 @@ fn check_environment(loaded: &LoadedConfig, report: &mut FindingSink<'_>) {
     for warning in zones.iter().flat_map(|zone| &zone.warnings) {
         report("zone file", &Finding::warned(warning.to_string()));
     }
+    for problem in crate::config::signing::validation_problems(&config, zones) {
+        report("zone file", &Finding::failed(problem));
+    }
     for warning in config.listener_warnings().into_iter().chain(loaded.certificates.warnings()) {
         report("listener", &Finding::warned(warning));
     }
@@ -102,7 +105,7 @@ fn check_environment(loaded: &LoadedConfig, report: &mut FindingSink<'_>) {
         check_name_servers(data).iter().for_each(|finding| report(&subject, finding));
         report(&subject, &check_delegation(resolver, data));
         let servers = name_server_addresses(data).map(|(_, address)| SocketAddr::new(address, DNS_PORT));
-        dnssec::check(zone, servers.collect(), resolver).iter().for_each(|finding| report(&subject, finding));
+        dnssec::check(zone, data, servers.collect(), resolver).iter().for_each(|finding| report(&subject, finding));
     }
 }
 

@@ -71,7 +71,7 @@ fn check_stage(
     let resolver = resolver.ok_or_else(|| unknown("the system has no resolver".to_owned()))?;
     let mut ttl = file.ttl;
     for server in find_name_servers(resolver, [zone.clone()]).map_err(unknown)? {
-        dnssec::check_keys(server, zone, keys)?;
+        dnssec::check_keys(server, zone, keys, &[])?;
     }
     if file.previous.is_some() {
         for (server, records) in dnssec::parent_ds(resolver, zone).map_err(unknown)? {

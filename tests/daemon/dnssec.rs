@@ -1,5 +1,8 @@
 //! Signed zones in the running program: key files, floods, and real validators during changes and a rollover.
 
+mod moves;
+mod nested;
+
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -154,20 +157,26 @@ fn check_valid(validators: &Validators, name: &str, rtype: RecordType, rcode: Re
     invalid.map_or(Ok(()), |(resolver, response)| Err(format!("{resolver}:\n{response}")))
 }
 
-/// Runs `change` while all resolvers keep validating names that they have not cached.
-fn while_validating(validators: &Validators, change: impl FnOnce()) {
+/// Changes a Service, and checks that all resolvers validate it and two names with the label `unique`.
+fn validate_changes(validators: &Validators, round: u32, unique: &str) -> Result<(), String> {
+    write_service(&validators.sandbox.path("cluster"), "cart", &format!("104.16.1.{}", round % 200 + 1));
+    check_valid(validators, "www", RecordType::A, ResponseCode::NoError)?;
+    check_valid(validators, &format!("{unique}.any"), RecordType::TXT, ResponseCode::NoError)?;
+    check_valid(validators, &format!("x.{unique}"), RecordType::A, ResponseCode::NXDomain)
+}
+
+/// Waits until records with the TTL [`KEY_TTL`] have left all caches. Resolvers round it up by a second.
+fn wait_for_caches() {
+    thread::sleep(Duration::from_secs((KEY_TTL + 1).into()));
+}
+
+/// Runs `change` while `check` must pass again and again. It gets the round, and a label that no resolver has cached.
+fn while_validating(check: impl Fn(u32, &str) -> Result<(), String> + Sync, change: impl FnOnce()) {
     let is_done = AtomicBool::new(false);
     let validate = || {
         for round in (0..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
             let unique = format!("r{round}-{}", jiff::Timestamp::now().as_millisecond());
-            write_service(&validators.sandbox.path("cluster"), "cart", &format!("104.16.1.{}", round % 200 + 1));
-            for (name, rtype, rcode) in [
-                ("www", RecordType::A, ResponseCode::NoError),
-                (&format!("{unique}.any"), RecordType::TXT, ResponseCode::NoError),
-                (&format!("x.{unique}"), RecordType::A, ResponseCode::NXDomain),
-            ] {
-                check_valid(validators, name, rtype, rcode).unwrap_or_else(|error| panic!("{error}"));
-            }
+            check(round, &unique).unwrap_or_else(|error| panic!("round {round}: {error}"));
             thread::sleep(Duration::from_millis(100));
         }
     };
@@ -243,7 +252,8 @@ fn resolvers_validate_during_changes_and_a_rollover() {
         let check = |output: String| if output.contains(expected) { Ok(output) } else { Err(output) };
         wait_for(expected, DEADLINE, || check(rollover().unwrap_or_else(|error| error)))
     };
-    while_validating(&validators, || {
+    let check = |round: u32, unique: &str| validate_changes(&validators, round, unique);
+    while_validating(check, || {
         assert!(rollover().unwrap().contains("Stage 1 of 3"));
         roll_until("the name server 192.0.2.2 has other keys");
         assert!(diagnose().contains(&format!("FAILED  zone {ZONE}.: the name server 192.0.2.2 has other keys")));

@@ -88,6 +88,27 @@ const ENTRIES: &[Entry] = &[
         file: "tests/deployment/chart.rs",
         evidence: HELM,
     },
+    // These commands need a zone that Knot signs. The test reads them from the page.
+    Entry {
+        command: "signpost keys import --zone fed.example.com --directory keys /var/lib/knot/keys/keys",
+        file: "tests/daemon/dnssec/moves.rs",
+        evidence: &["documented(\"signpost keys import\")"],
+    },
+    Entry {
+        command: "signpost keys export --zone fed.example.com --directory keys exported",
+        file: "tests/daemon/dnssec/moves.rs",
+        evidence: &["documented(\"signpost keys export\")"],
+    },
+    Entry {
+        command: "keymgr fed.example.com import-bind exported/Kfed.example.com.*.private",
+        file: "tests/daemon/dnssec/moves.rs",
+        evidence: &["documented(\"keymgr fed.example.com import-bind\")"],
+    },
+    Entry {
+        command: "keymgr fed.example.com set TAG zsk=yes",
+        file: "tests/daemon/dnssec/moves.rs",
+        evidence: &["documented(\"keymgr fed.example.com set\")"],
+    },
     // `make test` runs shorter versions of the following two.
     Entry {
         command: "cargo test --release -p signpost-core --lib simulator -- --ignored --nocapture",

@@ -12,7 +12,7 @@ mod span;
 #[cfg(test)]
 mod tests;
 
-pub use self::keys::{Algorithm, SigningKey, ZoneKeys};
+pub use self::keys::{Algorithm, SigningKey, ZoneKeys, ds_record, is_ds_of, key_tag};
 pub(crate) use self::rrset::{CanonicalRrset, RRSIG_HEADER};
 pub use self::signatures::Signatures;
 pub(crate) use self::signatures::{NameClass, SignatureRequest, SigningError};

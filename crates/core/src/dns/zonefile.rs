@@ -92,6 +92,11 @@ impl ZoneData {
         self.sets.get(owner)?.iter().find(|set| set.rtype == rtype)
     }
 
+    /// Returns the RDATA of the DNSKEY records, which belong to another signer of the zone.
+    pub fn foreign_keys(&self) -> &[Vec<u8>] {
+        self.set(&self.apex, rtype::DNSKEY).map_or(&[][..], |set| &set.rdatas)
+    }
+
     /// Reports whether a child zone is delegated at `owner`.
     pub fn is_delegation(&self, owner: &Name) -> bool {
         *owner != self.apex && self.set(owner, rtype::NS).is_some()
@@ -213,6 +218,8 @@ pub enum ZoneFileFault {
     NoSoa { zone: Name },
     #[error("a SOA record is possible only at the apex {zone}, and this one is at {owner}; remove it")]
     SoaBelowApex { owner: Name, zone: Name },
+    #[error("a DNSKEY record is possible only at the apex {zone}, and this one is at {owner}; remove it")]
+    KeyBelowApex { owner: Name, zone: Name },
     #[error("the zone {zone} has no NS record; add at its apex a line for each of its name servers: @ NS ns1")]
     NoNs { zone: Name },
     #[error("{owner} has two {rtype} records, and only one is possible; remove one")]

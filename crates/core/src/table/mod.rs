@@ -137,7 +137,7 @@ impl AnswerTable {
         let mut compiled: Vec<Zone> = (0..)
             .zip(&config.zones)
             .zip(zones)
-            .flat_map(|((n, zone), data)| Zone::build(n, zone, data, seed))
+            .flat_map(|((n, zone), data)| Zone::build(n, zone, &zone::with_key_records(config, zone, data), seed))
             .collect();
         compiled.sort_by_key(|zone| std::cmp::Reverse(zone.label_count()));
         // Zones below another zone come before it.

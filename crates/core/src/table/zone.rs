@@ -2,6 +2,7 @@
 //!
 //! `S.N.Z` is the name of the service S in the namespace N and the zone Z.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -256,10 +257,7 @@ impl Zone {
         // The apex exists even if it has no data.
         zone.nodes.entry(apex.as_wire().into()).or_default();
         for (owner, rrsets) in data.sets.iter().filter(|(owner, _)| owner.is_at_or_below(apex)) {
-            match config.dnssec.as_ref().filter(|_| *owner == config.name) {
-                Some(dnssec) => zone.add(owner, &[rrsets, &dnssec.keys.rrsets(owner)[..]].concat(), data, &soa_rdata),
-                None => zone.add(owner, rrsets, data, &soa_rdata),
-            }
+            zone.add(owner, rrsets, data, &soa_rdata);
         }
         zone
     }
@@ -473,6 +471,26 @@ impl Zone {
     pub(super) fn has_rrsets(&self, name: &Name) -> bool {
         self.node(name.as_wire()).is_some_and(ZoneNode::has_rrsets)
     }
+}
+
+/// Returns `data` with the records that follow from the current keys: those at the apex, and the DS records of generated
+/// delegations. The DS record names the active key, so that it changes in the second stage of a rollover.
+pub(super) fn with_key_records<'a>(
+    config: &settings::Config,
+    zone: &settings::ZoneConfig,
+    data: &'a ZoneData,
+) -> Cow<'a, ZoneData> {
+    let Some(dnssec) = &zone.dnssec else { return Cow::Borrowed(data) };
+    let mut signed = data.clone();
+    let apex = signed.sets.entry(zone.name.clone()).or_default();
+    apex.retain(|set| set.rtype != rtype::DNSKEY);
+    apex.extend(dnssec.keys.rrsets(&zone.name, data.foreign_keys()));
+    for child in config.zones.iter().filter(|child| zone.file.is_none() && data.is_delegation(&child.name)) {
+        let Some(settings::DnssecConfig { keys, .. }) = &child.dnssec else { continue };
+        let ds = RrSet { rtype: rtype::DS, ttl: keys.ttl, rdatas: vec![keys.active.ds(&child.name)] };
+        signed.sets.entry(child.name.clone()).or_default().push(ds);
+    }
+    Cow::Owned(signed)
 }
 
 /// Returns the names that NS or SRV records refer to.

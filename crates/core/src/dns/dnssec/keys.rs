@@ -1,8 +1,9 @@
 //! Keys of a signed zone, and the records that publish them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
-use ring::digest::{SHA256, digest};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA384, digest};
 
 use super::SIGNATURE_LENGTH;
 use crate::dns::names::Name;
@@ -45,10 +46,8 @@ impl SigningKey {
     /// Creates a key. `public_key` has the format of a DNSKEY record.
     pub fn new(algorithm: Algorithm, public_key: &[u8], sign: Box<Sign>) -> SigningKey {
         let dnskey = [&FLAGS.to_be_bytes()[..], &[PROTOCOL, algorithm as u8], public_key].concat();
-        let sum: u32 =
-            dnskey.chunks(2).map(|pair| u32::from(pair[0]) << 8 | u32::from(*pair.get(1).unwrap_or(&0))).sum();
         let fingerprint = *digest(&SHA256, &dnskey).as_ref().first_chunk().expect("a digest has 32 octets");
-        SigningKey { algorithm, tag: (sum + (sum >> 16)) as u16, dnskey, fingerprint, sign }
+        SigningKey { algorithm, tag: key_tag(&dnskey), dnskey, fingerprint, sign }
     }
 
     /// Returns the RDATA of the DS record that the parent of `zone` needs for this key (RFC 4034 section 5.1).
@@ -59,9 +58,34 @@ impl SigningKey {
 
     /// Returns that DS record in the format of zone files.
     pub fn ds_record(&self, zone: &Name) -> String {
-        let hash: String = self.ds(zone)[4..].iter().map(|octet| format!("{octet:02X}")).collect();
-        format!("{zone} DS {} {} {DIGEST_TYPE} {hash}", self.tag, self.algorithm as u8)
+        ds_record(zone, &self.ds(zone))
     }
+}
+
+/// Returns the tag for the RDATA of a DNSKEY record (RFC 4034 appendix B).
+pub fn key_tag(dnskey: &[u8]) -> u16 {
+    let sum: u32 = dnskey.chunks(2).map(|pair| u32::from(pair[0]) << 8 | u32::from(*pair.get(1).unwrap_or(&0))).sum();
+    (sum + (sum >> 16)) as u16
+}
+
+/// Returns a DS record in the format of zone files. `ds` is its RDATA, which has at least four octets.
+pub fn ds_record(zone: &Name, ds: &[u8]) -> String {
+    let hash: String = ds[4..].iter().map(|octet| format!("{octet:02X}")).collect();
+    format!("{zone} DS {} {} {} {hash}", u16::from_be_bytes([ds[0], ds[1]]), ds[2], ds[3])
+}
+
+/// Reports whether a DS record belongs to a key of `zone`. Both are RDATA. The digest is not compared if its type is unknown.
+pub fn is_ds_of(ds: &[u8], zone: &Name, dnskey: &[u8]) -> bool {
+    let Some((&[high, low, algorithm, digest_type], hash)) = ds.split_first_chunk::<4>() else { return false };
+    let function = match digest_type {
+        1 => Some(&SHA1_FOR_LEGACY_USE_ONLY),
+        DIGEST_TYPE => Some(&SHA256),
+        4 => Some(&SHA384),
+        _ => None,
+    };
+    u16::from_be_bytes([high, low]) == key_tag(dnskey)
+        && dnskey.get(3) == Some(&algorithm)
+        && function.is_none_or(|function| digest(function, &[zone.as_wire(), dnskey].concat()).as_ref() == hash)
 }
 
 impl PartialEq for SigningKey {
@@ -104,16 +128,15 @@ impl ZoneKeys {
         std::iter::once(&self.active).chain(self.other.as_ref().filter(signs))
     }
 
-    /// Returns the DNSKEY, CDS and CDNSKEY records at the apex of `zone`.
-    pub(crate) fn rrsets(&self, zone: &Name) -> [RrSet; 3] {
-        let mut dnskeys = Vec::from_iter(self.all().map(|key| key.dnskey.clone()));
-        dnskeys.sort();
-        [
-            (rtype::DNSKEY, dnskeys),
-            (rtype::CDS, vec![self.active.ds(zone)]),
-            (rtype::CDNSKEY, vec![self.active.dnskey.clone()]),
-        ]
-        .map(|(rtype, rdatas)| RrSet { rtype, ttl: self.ttl, rdatas })
+    /// Returns the DNSKEY, CDS and CDNSKEY records at the apex of `zone`. `foreign` are the keys of another signer (RFC 8901).
+    /// With them, there are no CDS and CDNSKEY records, because the parent would drop that signer's DS record.
+    pub(crate) fn rrsets(&self, zone: &Name, foreign: &[Vec<u8>]) -> Vec<RrSet> {
+        let dnskeys = BTreeSet::from_iter(self.all().map(|key| &key.dnskey).chain(foreign).cloned());
+        let mut sets = vec![(rtype::DNSKEY, Vec::from_iter(dnskeys))];
+        if foreign.is_empty() {
+            sets.extend([(rtype::CDS, vec![self.active.ds(zone)]), (rtype::CDNSKEY, vec![self.active.dnskey.clone()])]);
+        }
+        sets.into_iter().map(|(rtype, rdatas)| RrSet { rtype, ttl: self.ttl, rdatas }).collect()
     }
 }
 

@@ -33,6 +33,9 @@ impl<'a> ZoneBuilder<'a> {
         if rtype == rtype::SOA && owner != *self.apex {
             return Err(ZoneFileFault::SoaBelowApex { owner, zone: self.apex.clone() });
         }
+        if rtype == rtype::DNSKEY && owner != *self.apex {
+            return Err(ZoneFileFault::KeyBelowApex { owner, zone: self.apex.clone() });
+        }
         let wildcard = owner.labels().next() == Some(b"*");
         if wildcard && matches!(rtype, rtype::NS | rtype::DNAME | rtype::DS) {
             return Err(ZoneFileFault::Wildcard { owner, rtype: name() });

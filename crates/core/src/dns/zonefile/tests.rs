@@ -254,7 +254,7 @@ const INVALID_FILES: &[(&str, &str)] = &[
     ("a 60 60 A 192.0.2.1\n", "x.zone:5: \"60\" is a second TTL"),
     ("a 2147483648 A 192.0.2.1\n", "x.zone:5: the TTL \"2147483648\""),
     ("a 5x A 192.0.2.1\n", "x.zone:5: the TTL \"5x\""),
-    ("a DNSKEY 256 3 8 AA\n", "x.zone:5: DNSKEY belongs to signed zones"),
+    ("a DNSKEY 256 3 8 AAAA\n", "x.zone:5: a DNSKEY record is possible only at the apex"),
     ("a TYPE255 \\# 0\n", "x.zone:5: TYPE255 is not a type for zone data"),
     ("a TYPE999 b\n", "x.zone:5: the data of TYPE999 can only be written in the form of RFC 3597"),
     (

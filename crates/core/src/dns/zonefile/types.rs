@@ -1,7 +1,7 @@
 //! Record types that zone files may name, and the fields of their data.
 
 use super::ZoneFileFault;
-use crate::dns::wire::rtype::{A, AAAA, CNAME, DNAME, DS, NS, SOA};
+use crate::dns::wire::rtype::{A, AAAA, CNAME, DNAME, DNSKEY, DS, NS, SOA};
 use crate::text::{MAX_QUOTED, clip};
 
 /// Type of a field in RDATA. The variants describe its syntax in zone files, which determines the wire format.
@@ -100,6 +100,7 @@ const TYPES: &[(&str, u16, RdataFormat)] = {
         ("DNAME", DNAME, &[(Name, "target")]),
         ("DS", DS, &[(U16, "key tag"), (Algorithm, "algorithm"), (U8, "digest type"), (Hex, "digest")]),
         ("SSHFP", 44, &[(U8, "algorithm"), (U8, "fingerprint type"), (Hex, "fingerprint")]),
+        ("DNSKEY", DNSKEY, &[(U16, "flags"), (U8, "protocol"), (Algorithm, "algorithm"), (Base64, "public key")]),
         ("DHCID", 49, &[(Base64, "digest")]),
         ("TLSA", 52, TLSA),
         ("SMIMEA", 53, TLSA),
@@ -113,13 +114,12 @@ const TYPES: &[(&str, u16, RdataFormat)] = {
     ]
 };
 
-/// Types that are valid only in signed zones.
+/// Types of signed zones that zone files must not have.
 const DNSSEC_TYPES: &[(&str, u16)] = &[
     ("SIG", 24),
     ("KEY", 25),
     ("RRSIG", 46),
     ("NSEC", 47),
-    ("DNSKEY", 48),
     ("NSEC3", 50),
     ("NSEC3PARAM", 51),
     ("CDS", 59),

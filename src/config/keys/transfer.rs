@@ -1,0 +1,205 @@
+//! Key files of other name servers (`signpost keys import` and `export`). Errors never contain their content.
+//!
+//! Only the key that the parent's DS record names is imported. Resolvers accept its signatures on all records, so a separate
+//! zone-signing key needs only to stay published. Knot's files state neither zone nor role, so the zone's records select the key.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use jiff::{SignedDuration, Timestamp};
+use signpost_core::dns::dnssec::{Algorithm, is_ds_of, key_tag};
+use signpost_core::dns::names::Name;
+
+use super::{KeyFile, PrivateKey, write_new};
+use crate::config::machine::read_secret_file;
+use crate::files::atomic::create_private_directory;
+
+/// Length of a private key in octets, which is the same for both algorithms.
+const SECRET_LENGTH: usize = 32;
+/// PKCS #8 encoding of a P-256 key before its private part, and between its private and public parts (RFC 5915).
+const P256_PKCS8: [&[u8]; 2] = [
+    b"\x30\x81\x87\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\
+      \x04\x6d\x30\x6b\x02\x01\x01\x04\x20",
+    b"\xa1\x44\x03\x42\x00\x04",
+];
+/// PKCS #8 encoding of an Ed25519 key before its private part (RFC 8410 section 7).
+const ED25519_PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+/// Tags of DER.
+const INTEGER: u8 = 0x02;
+const OCTET_STRING: u8 = 0x04;
+const SEQUENCE: u8 = 0x30;
+/// Content of BIND's state file for a key that signs everything, and that all resolvers know. Without this file, BIND takes
+/// the key for a pure key-signing key, and its default policy replaces it at once.
+const BIND_STATE: &str = "Length: 256\nLifetime: 0\nKSK: yes\nZSK: yes\nGoalState: omnipresent\nDNSKEYState: omnipresent\n\
+    KRRSIGState: omnipresent\nZRRSIGState: omnipresent\nDSState: omnipresent\n";
+/// Age that an exported key states, so that it is also active on a server whose clock is behind.
+const EXPORTED_AGE: SignedDuration = SignedDuration::from_hours(24);
+
+/// RDATA of the records with which resolvers validate a zone.
+pub struct PublishedKeys {
+    pub dnskeys: Vec<Vec<u8>>,
+    /// Empty for a zone with a trust anchor, or if its own name server was asked.
+    pub ds: Vec<Vec<u8>>,
+}
+
+impl PublishedKeys {
+    /// Returns the private key with which Signpost can sign the zone. `source` is a key file of BIND or Knot, or their directory.
+    pub fn find_private_key(&self, zone: &Name, source: &Path) -> Result<PrivateKey, String> {
+        let (wanted, mut found, mut unreadable) = (self.entry_points(zone)?, Vec::new(), String::new());
+        let mut secrets = Vec::new();
+        for file in list_files(source)? {
+            // The directory also has the keys of other zones, so one unreadable file is no error yet.
+            match read_secret_file(&file, "the file") {
+                Ok(text) => secrets.extend(parse_secret(&text).map(|secret| (file, secret))),
+                Err(error) => unreadable = format!("; {error}"),
+            }
+        }
+        for dnskey in &wanted {
+            found.extend(secrets.iter().find_map(|(file, secret)| Some((file.display(), key_pair(secret, dnskey)?))));
+        }
+        match &found[..] {
+            [(_, key)] => Ok(key.clone()),
+            [] => Err(format!(
+                "{} has no private key for the key-signing key {} of {zone}: name the directory with BIND's K*.private or \
+                 Knot's *.pem files{unreadable}",
+                source.display(),
+                key_tag(wanted[0])
+            )),
+            [(first, _), (second, _), ..] => Err(format!(
+                "{first} and {second} are both key-signing keys of {zone}: complete their rollover, or name one file"
+            )),
+        }
+    }
+
+    /// Returns the key-signing keys that the parent trusts: at least one.
+    fn entry_points(&self, zone: &Name) -> Result<Vec<&Vec<u8>>, String> {
+        let algorithms = Vec::from_iter(self.dnskeys.iter().filter_map(|dnskey| dnskey.get(3).copied()));
+        if algorithms.is_empty() {
+            return Err(format!("{zone} has no DNSKEY records: check --resolver, or run `signpost keys generate`"));
+        } else if let Some(other) = algorithms.iter().find(|algorithm| !matches!(algorithm, 13 | 15)) {
+            let family = if matches!(other, 5 | 7 | 8 | 10) { " (RSA)" } else { "" };
+            return Err(format!(
+                "{zone} has a key with the algorithm {other}{family}, but Signpost signs only with 13 and 15: let the old \
+                 server complete a rollover to ecdsap256sha256 first (docs/zones.md, \"Move a signed zone\")"
+            ));
+        } else if algorithms.iter().any(|algorithm| *algorithm != algorithms[0]) {
+            return Err(format!("{zone} has keys with two algorithms: let the old server complete its rollover first"));
+        }
+        let is_trusted = |dnskey: &[u8]| self.ds.is_empty() || self.ds.iter().any(|ds| is_ds_of(ds, zone, dnskey));
+        let keys = Vec::from_iter(
+            self.dnskeys.iter().filter(|key| key.starts_with(&257_u16.to_be_bytes()) && is_trusted(key)),
+        );
+        match keys.is_empty() {
+            true => Err(format!(
+                "{zone} has no key with the flags 257 and a DS record: let the old server roll over to one"
+            )),
+            false => Ok(keys),
+        }
+    }
+}
+
+/// Writes the key of a zone to `target` in the format of BIND, which Knot reads too. Returns the file with the private key.
+pub fn export(directory: &Path, zone: &Name, target: &Path) -> Result<PathBuf, String> {
+    let (file, keys) = KeyFile::read(directory, zone)?;
+    if keys.other.is_some() {
+        return Err(format!("a rollover of {zone} has begun: complete it first with `signpost keys rollover`"));
+    }
+    let (key, pkcs8) = (&keys.active, BASE64_STANDARD.decode(&file.signing.pkcs8).unwrap_or_default());
+    let secret = BASE64_STANDARD.encode(pkcs8_secret(&pkcs8).ok_or("the key has an unknown encoding")?);
+    let (number, since) = (key.algorithm as u8, (Timestamp::now() - EXPORTED_AGE).strftime("%Y%m%d%H%M%S").to_string());
+    let name = match key.algorithm {
+        Algorithm::EcdsaP256Sha256 => "ECDSAP256SHA256",
+        Algorithm::Ed25519 => "ED25519",
+    };
+    let times = ["Created", "Publish", "Activate", "SyncPublish"].map(|event| format!("{event}: {since}\n")).concat();
+    let private = format!("Private-key-format: v1.3\nAlgorithm: {number} ({name})\nPrivateKey: {secret}\n{times}");
+    let write = |extension: &str, text: &str| {
+        let path = target.join(format!("K{zone}+{number:03}+{:05}.{extension}", key.tag));
+        let written = create_private_directory(target).and_then(|()| write_new(&path, text));
+        written.map_err(|error| format!("{}: cannot be written: {error}", path.display())).map(|()| path)
+    };
+    write("key", &(dnskey_record(zone, &key.dnskey) + "\n"))?;
+    // BIND requires the comment.
+    write("state", &format!("; State of the key {} of {zone}\nAlgorithm: {number}\n{BIND_STATE}", key.tag))?;
+    write("private", &private)
+}
+
+/// Returns a DNSKEY record in the format of zone files. `dnskey` is its RDATA, which has at least four octets.
+pub fn dnskey_record(zone: &Name, dnskey: &[u8]) -> String {
+    let (flags, key) = (u16::from_be_bytes([dnskey[0], dnskey[1]]), BASE64_STANDARD.encode(&dnskey[4..]));
+    format!("{zone} IN DNSKEY {flags} {} {} {key}", dnskey[2], dnskey[3])
+}
+
+/// Returns the files that may have private keys.
+fn list_files(source: &Path) -> Result<Vec<PathBuf>, String> {
+    let unreadable = |error| format!("{}: cannot be read: {error}", source.display());
+    if !fs::metadata(source).map_err(unreadable)?.is_dir() {
+        return Ok(vec![source.to_owned()]);
+    }
+    let paths = fs::read_dir(source).map_err(unreadable)?.flatten().map(|entry| entry.path());
+    Ok(paths.filter(|path| path.extension().is_some_and(|end| end == "private" || end == "pem")).collect())
+}
+
+/// Returns the private key in a file of BIND or in a PEM file, or `None` if it is of another kind.
+fn parse_secret(text: &str) -> Option<Vec<u8>> {
+    let decode = |text: &str| BASE64_STANDARD.decode(text.split_whitespace().collect::<String>()).ok();
+    let number = match text.split_once("-----BEGIN PRIVATE KEY-----") {
+        Some((_, rest)) => pkcs8_secret(&decode(rest.split_once('-')?.0)?)?.to_vec(),
+        None => decode(text.lines().find_map(|line| line.strip_prefix("PrivateKey:"))?)?,
+    };
+    // ring needs the exact length, but other programs add or omit leading zeros.
+    let digits = &number[number.iter().take_while(|octet| **octet == 0).count()..];
+    Some([&[0; SECRET_LENGTH][..SECRET_LENGTH.checked_sub(digits.len())?], digits].concat())
+}
+
+/// Returns the private part of a key for an elliptic curve in the format PKCS #8.
+fn pkcs8_secret(mut der: &[u8]) -> Option<&[u8]> {
+    let mut fields = take_element(&mut der, SEQUENCE)?;
+    take_element(&mut fields, INTEGER)?;
+    take_element(&mut fields, SEQUENCE)?;
+    let mut key = take_element(&mut fields, OCTET_STRING)?;
+    // Only ECDSA has a further structure, which starts with its version.
+    if let Some(structure) = take_element(&mut key, SEQUENCE) {
+        key = structure;
+        take_element(&mut key, INTEGER)?;
+    }
+    take_element(&mut key, OCTET_STRING)
+}
+
+/// Removes the first element from `der` and returns its content, if it has this tag and at most 255 octets.
+fn take_element<'a>(der: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
+    let whole: &'a [u8] = der;
+    let (content, rest) = match whole.strip_prefix(&[tag])? {
+        [0x81, length, rest @ ..] | [length @ 0..=0x7f, rest @ ..] => rest.split_at_checked(usize::from(*length))?,
+        _ => return None,
+    };
+    *der = rest;
+    Some(content)
+}
+
+/// Joins a private key and the RDATA of a DNSKEY record. Returns `None` if they do not belong together.
+fn key_pair(secret: &[u8], dnskey: &[u8]) -> Option<PrivateKey> {
+    let (&[.., algorithm], public_key) = dnskey.split_first_chunk::<4>()?;
+    let pkcs8 = match algorithm == Algorithm::Ed25519 as u8 {
+        true => [ED25519_PKCS8, secret].concat(),
+        false => [P256_PKCS8[0], secret, P256_PKCS8[1], public_key].concat(),
+    };
+    let key = PrivateKey { algorithm, pkcs8: BASE64_STANDARD.encode(pkcs8) };
+    key.load().is_ok_and(|loaded| loaded.dnskey == dnskey).then_some(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leading_zeros_do_not_change_a_key() {
+        let parse = |number: &[u8]| parse_secret(&format!("PrivateKey: {}\r\n", BASE64_STANDARD.encode(number)));
+        let number = [&[0, 0][..], &[200; 31]].concat();
+        for start in 0..3 {
+            assert_eq!(parse(&number[start..]).as_deref(), Some(&number[1..]));
+        }
+        assert_eq!(parse(&[200; 33]), None);
+    }
+}
