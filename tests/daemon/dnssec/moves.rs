@@ -49,7 +49,7 @@ impl<'a> Operator<'a> {
         let Operator { number, serial, name_server, .. } = *self;
         let zone = format!(
             "$TTL {KEY_TTL}\n@ SOA ns-1. host {serial} 1h 1h 1w {KEY_TTL}\n@ NS ns-{name_server}.\n@ TXT version-{serial}\n\
-             www A 104.16.1.{number}\n*.any TXT wild\n{}\n",
+             www A 104.16.2.1\nserver A 104.16.1.{number}\n*.any TXT wild\n{}\n",
             self.foreign_keys
         );
         self.write("zone", &zone);
@@ -149,7 +149,8 @@ fn hand_over(validators: &Validators, mut old: Operator<'_>, new: &Operator<'_>,
     old.name_server = new.number;
     old.load(None);
     wait_for("answers of the new server", DEADLINE, || {
-        let responses = validators.ask(&format!("www.{ZONE}."), RecordType::A);
+        // The continuous queries use other names: Knot Resolver 5.6 can mix up the steps of two equal lookups.
+        let responses = validators.ask(&format!("server.{ZONE}."), RecordType::A);
         let addresses = responses.map(|(_, response)| response.answers.iter().find_map(|record| record.data.ip_addr()));
         check_equal(addresses, [Some([104, 16, 1, new.number].into()); 4])
     });
@@ -209,8 +210,8 @@ fn a_signed_zone_moves_in_and_out_without_a_failed_answer() {
         signpost.load(None);
         assert_eq!(signpost.records("CDS").lines().count(), 1);
         wait_for_caches();
-        check(0, "last").unwrap();
     });
+    check(0, "last").unwrap();
 }
 
 #[test]

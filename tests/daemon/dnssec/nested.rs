@@ -45,8 +45,8 @@ fn a_generated_zone_has_the_ds_record_of_its_child_through_a_rollover() {
         assert_eq!(format!("hosts.{ZONE}. DS {}", served("DS")), ds_record(&last));
         wait_for("the removal of the old key", DEADLINE, || check_equal(served("DNSKEY").lines().count(), 1));
         wait_for_caches();
-        check(0, "last").unwrap();
     });
+    check(0, "last").unwrap();
 }
 
 #[test]
