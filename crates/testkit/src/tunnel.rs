@@ -57,6 +57,8 @@ pub fn run_relay() {
 
 /// Copies data in both directions until one side closes. Each direction has its own thread.
 fn join(unix: UnixStream, tcp: TcpStream) {
+    // Nagle's algorithm would add 40 ms to many requests.
+    let _ = tcp.set_nodelay(true);
     let (Ok(unix_clone), Ok(tcp_clone)) = (unix.try_clone(), tcp.try_clone()) else { return };
     thread::spawn(move || {
         copy(&unix, &tcp);
