@@ -130,7 +130,11 @@ impl Acme {
         let write = async {
             let mut storage = self.storage.lock().await;
             self.log().admit(&update)?;
-            storage.write(&update, &self.config.load_full().config, &self.source).await?;
+            let (active, obsolete) = (self.config.load_full(), self.log().obsolete(&update.key));
+            let is_obsolete = |octets: &[u8]| {
+                LoggedUpdate::verify(octets, 0, &active).ok().is_none_or(|old| obsolete.contains(&old.mac))
+            };
+            storage.write(&update, &active.config, &self.source, is_obsolete).await?;
             info!(key = update.key, changes = update.describe(), "dynamic update stored");
             self.results.increment(UpdateResult::Stored);
             self.log().update(self.config.load_full(), [update]);
@@ -179,17 +183,18 @@ impl Acme {
             let objects = timeout(CHECK_INTERVAL, stored.take()).await.unwrap_or_default();
             let (active, mut updates) = (self.config.load_full(), Vec::new());
             for ((cluster, object), data) in objects {
+                let cluster = active.config.clusters.get(cluster.index()).map_or("", |cluster| cluster.name.as_str());
+                let (config_map, first) = (format!("{object} of the cluster {cluster}"), updates.len());
                 for (received, octets) in storage::decode(&data) {
                     match LoggedUpdate::verify(&octets, received, &active) {
                         Ok(update) => updates.push(update),
                         Err((request, Rejection { reason, .. })) => {
-                            let cluster =
-                                active.config.clusters.get(cluster.index()).map_or("", |cluster| cluster.name.as_str());
-                            let reason = format!("in the ConfigMap {object} of the cluster {cluster}: {reason}");
+                            let reason = format!("in the ConfigMap {config_map}: {reason}");
                             self.report(&request, &UpdateResult::InvalidCopy.because(reason));
                         }
                     }
                 }
+                self.log().set_stored(config_map, &updates[first..]);
             }
             self.log().update(active, updates);
         }

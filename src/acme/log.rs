@@ -2,6 +2,9 @@
 //!
 //! A client can send an addition to one instance and its deletion to another, which may only write to its own cluster. So
 //! instances share the updates and not the values. All apply them in the same order, and get the same records.
+//!
+//! All updates stay for an hour. After that, only those stay that still have an effect: the addition of a live value, and the
+//! deletion of a value whose addition is still stored somewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,10 +16,18 @@ use signpost_core::table::{ChallengePublisher, Challenges};
 use super::message::{ChallengeChange, ClientMessage, Rejection, UpdateResult};
 use crate::config::ActiveConfig;
 
-/// Seconds for which an update counts, from the time of its signature.
-pub const LIFETIME: u64 = 3_600;
-/// Maximum number of updates of one key that have not expired. They fit into a ConfigMap.
+/// Seconds for which an update counts, from the time of its signature. cert-manager adds a value only once, and an order of
+/// Let's Encrypt can be pending for seven days.
+pub const LIFETIME: u64 = 7 * 24 * HOUR;
+/// Seconds for which an update counts against the limits, even if it has no effect any more.
+pub const HOUR: u64 = 3_600;
+/// Maximum number of updates of one key within an hour, without those that only delete live values.
 const MAX_UPDATES: usize = 500;
+/// Maximum size of one key's updates that are recent or have a live value. With their deletions, they fit into a ConfigMap.
+const MAX_OCTETS: usize = 320 << 10;
+/// Maximum number of updates of one key in memory. Instances admit updates at the same time, so together they can exceed
+/// the other limits.
+const MAX_KNOWN_UPDATES: usize = 10_000;
 /// Maximum number of values that one key has at one name.
 const MAX_VALUES: usize = 10;
 
@@ -58,6 +69,18 @@ impl LoggedUpdate {
         update.map_err(|rejection| (Box::new(request), rejection))
     }
 
+    fn added_names(&self) -> impl Iterator<Item = &Name> {
+        self.changes.iter().filter_map(|change| match change {
+            ChallengeChange::Add(name, _) => Some(name),
+            ChallengeChange::Delete(..) | ChallengeChange::DeleteAll(_) => None,
+        })
+    }
+
+    /// Returns the seconds since the signature.
+    fn age(&self) -> u64 {
+        Timestamp::now().as_second().unsigned_abs().saturating_sub(self.signed_at)
+    }
+
     /// Returns the changes for the log, such as `add _acme-challenge.example.com.`.
     pub fn describe(&self) -> String {
         let describe = |change: &ChallengeChange| match change {
@@ -68,9 +91,13 @@ impl LoggedUpdate {
     }
 }
 
-/// Updates of all instances by key and MAC. An update stays until it expires, even if its ConfigMap is deleted.
+/// Updates of all instances by key and MAC. The deletion of a whole ConfigMap removes none of them.
 pub struct UpdateLog {
     updates: BTreeMap<String, BTreeMap<Vec<u8>, LoggedUpdate>>,
+    /// MACs of the updates in each ConfigMap.
+    stored: BTreeMap<String, BTreeSet<Vec<u8>>>,
+    /// MACs of known updates that were removed from a ConfigMap. This instance may have missed the deletion of their values.
+    removed: BTreeSet<Vec<u8>>,
     /// Configuration with which the updates were verified.
     active: Arc<ActiveConfig>,
     publisher: ChallengePublisher,
@@ -80,7 +107,14 @@ pub struct UpdateLog {
 
 impl UpdateLog {
     pub fn new(active: Arc<ActiveConfig>, publisher: ChallengePublisher) -> UpdateLog {
-        UpdateLog { updates: BTreeMap::new(), active, publisher, last_receipt: 0 }
+        UpdateLog {
+            updates: BTreeMap::new(),
+            stored: BTreeMap::new(),
+            removed: BTreeSet::new(),
+            active,
+            publisher,
+            last_receipt: 0,
+        }
     }
 
     /// Returns the time of an update that arrives at `now`, in Unix milliseconds. Updates of one millisecond get different
@@ -92,22 +126,44 @@ impl UpdateLog {
 
     /// Checks that an update of a client is new, and stays within the limits.
     pub fn admit(&self, update: &LoggedUpdate) -> Result<(), Rejection> {
-        let known = || self.updates.get(&update.key).into_iter().flat_map(BTreeMap::values);
-        let too_many = |(_, values): &(_, BTreeSet<_>)| values.len() > MAX_VALUES;
-        let is_added = |name: &Name| {
-            update.changes.iter().any(|change| matches!(change, ChallengeChange::Add(own, _) if own == name))
-        };
+        let known = || self.of_key(&update.key);
+        let effects = Effects::new(known().chain([update]));
+        let is_cleanup = |update: &LoggedUpdate| update.added_names().next().is_none() && effects.deletes(update);
+        let counted = known().filter(|known| known.age() <= HOUR || effects.is_live(known));
+        let is_full = |name: &&Name| effects.values.get(name).is_some_and(|values| values.len() > MAX_VALUES);
         if known().any(|known| known.mac == update.mac) {
             Err(UpdateResult::Replayed.because("the same message was received before"))
-        } else if known().count() >= MAX_UPDATES {
+        } else if is_cleanup(update) {
+            Ok(())
+        } else if known().filter(|known| known.age() <= HOUR && !is_cleanup(known)).count() >= MAX_UPDATES {
             Err(UpdateResult::Limit.because(format!("the key has sent {MAX_UPDATES} updates within an hour")))
-        } else if let Some((name, _)) =
-            values(known().chain([update])).into_iter().filter(too_many).find(|(name, _)| is_added(name))
-        {
-            Err(UpdateResult::Limit.because(format!("the key already has {MAX_VALUES} values at {name}")))
+        } else if counted.map(|known| known.octets.len()).sum::<usize>() >= MAX_OCTETS {
+            let size = MAX_OCTETS >> 10;
+            Err(UpdateResult::Limit
+                .because(format!("the key's values and its updates of the last hour exceed {size} KiB")))
+        } else if let Some(name) = update.added_names().find(is_full) {
+            Err(UpdateResult::Limit.because(format!("the key already has {MAX_VALUES} values at {name}; delete them")))
         } else {
             Ok(())
         }
+    }
+
+    fn of_key<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a LoggedUpdate> + use<'a> {
+        self.updates.get(key).into_iter().flat_map(BTreeMap::values)
+    }
+
+    /// Returns the MACs of the updates of `key` that have no effect.
+    pub fn obsolete(&self, key: &str) -> BTreeSet<Vec<u8>> {
+        let effects = Effects::new(self.of_key(key));
+        let obsolete = self.of_key(key).filter(|update| !effects.is_live(update) && !effects.deletes(update));
+        obsolete.map(|update| update.mac.clone()).collect()
+    }
+
+    /// Records which updates a ConfigMap has now.
+    pub fn set_stored(&mut self, config_map: String, updates: &[LoggedUpdate]) {
+        let macs = BTreeSet::from_iter(updates.iter().map(|update| update.mac.clone()));
+        self.removed.extend(self.stored.entry(config_map.clone()).or_default().difference(&macs).cloned());
+        self.stored.insert(config_map, macs);
     }
 
     /// Adds `new` updates, removes those that have expired or that `active` no longer permits, and publishes the result.
@@ -119,41 +175,79 @@ impl UpdateLog {
                 updates.iter().filter_map(|old| LoggedUpdate::verify(&old.octets, old.received_at, &self.active).ok()),
             );
         }
-        let oldest = Timestamp::now().as_second().unsigned_abs().saturating_sub(LIFETIME);
-        for update in updates.into_iter().filter(|update| update.signed_at >= oldest) {
+        for update in updates.into_iter().filter(|update| update.age() <= LIFETIME) {
             let known = self.updates.entry(update.key.clone()).or_default();
-            // Instances admit updates at the same time, so together they can exceed their limit.
             let is_new = known
                 .get(&update.mac)
-                .map_or(known.len() < 2 * MAX_UPDATES, |same| update.received_at < same.received_at);
+                .map_or(known.len() < MAX_KNOWN_UPDATES, |same| update.received_at < same.received_at);
             if is_new {
                 known.insert(update.mac.clone(), update);
             }
         }
         let mut challenges = Challenges::default();
         for known in self.updates.values_mut() {
-            known.retain(|_, update| update.signed_at >= oldest);
-            for (name, values) in values(known.values()) {
-                values.into_iter().for_each(|value| challenges.insert(name, value.to_vec()));
+            let effects = Effects::new(known.values());
+            let is_needed = |update: &LoggedUpdate| {
+                update.age() <= HOUR
+                    || effects.deletes(update)
+                    || effects.is_live(update) && !self.removed.contains(&update.mac)
+                    || self.stored.values().any(|macs| macs.contains(&update.mac))
+            };
+            let ended = known.values().filter(|update| update.age() > LIFETIME || !is_needed(update));
+            let ended = BTreeSet::from_iter(ended.map(|update| update.mac.clone()));
+            known.retain(|mac, _| !ended.contains(mac));
+            for (name, values) in Effects::new(known.values()).values {
+                values.into_keys().for_each(|value| challenges.insert(name, value.to_vec()));
             }
         }
+        self.removed.retain(|mac| self.updates.values().any(|known| known.contains_key(mac)));
         self.publisher.publish(challenges);
     }
 }
 
-/// Returns the values that result from the updates of one key.
-fn values<'a>(updates: impl Iterator<Item = &'a LoggedUpdate>) -> BTreeMap<&'a Name, BTreeSet<&'a [u8]>> {
-    let mut updates = Vec::from_iter(updates);
-    updates.sort_by_key(|update| (update.signed_at, update.received_at, &update.mac));
-    let mut values = BTreeMap::<_, BTreeSet<&[u8]>>::new();
-    for change in updates.into_iter().flat_map(|update| &update.changes) {
-        match change {
-            ChallengeChange::Add(name, value) => drop(values.entry(name).or_default().insert(value)),
-            ChallengeChange::Delete(name, value) => drop(values.entry(name).or_default().remove(&value[..])),
-            ChallengeChange::DeleteAll(name) => drop(values.remove(name)),
+/// Result of the updates of one key.
+#[derive(Default)]
+struct Effects<'a> {
+    /// Live values of each name, each with the MAC of the last update that has added it.
+    values: BTreeMap<&'a Name, BTreeMap<&'a [u8], &'a [u8]>>,
+    /// MACs of the updates that delete the value of another update.
+    deletions: BTreeSet<&'a [u8]>,
+}
+
+impl<'a> Effects<'a> {
+    fn new(updates: impl Iterator<Item = &'a LoggedUpdate>) -> Effects<'a> {
+        let (mut updates, mut effects) = (Vec::from_iter(updates), Effects::default());
+        updates.sort_by_key(|update| (update.signed_at, update.received_at, &update.mac));
+        for update in updates {
+            let (mac, mut deleted) = (&update.mac[..], Vec::new());
+            for change in &update.changes {
+                let values = &mut effects.values;
+                match change {
+                    ChallengeChange::Add(name, value) => _ = values.entry(name).or_default().insert(&value[..], mac),
+                    ChallengeChange::Delete(name, value) => {
+                        deleted.extend(values.entry(name).or_default().remove(&value[..]))
+                    }
+                    ChallengeChange::DeleteAll(name) => {
+                        deleted.extend(values.remove(name).unwrap_or_default().into_values())
+                    }
+                }
+            }
+            effects.deletions.extend(deleted.into_iter().any(|adder: &[u8]| adder != mac).then_some(mac));
         }
+        effects
     }
-    values
+
+    /// Reports whether a live value comes from `update`.
+    fn is_live(&self, update: &LoggedUpdate) -> bool {
+        let has_value = |name: &Name| {
+            self.values.get(name).is_some_and(|values| values.values().any(|mac| **mac == update.mac[..]))
+        };
+        update.added_names().any(has_value)
+    }
+
+    fn deletes(&self, update: &LoggedUpdate) -> bool {
+        self.deletions.contains(&update.mac[..])
+    }
 }
 
 #[cfg(test)]
@@ -170,7 +264,8 @@ mod tests {
 
     #[test]
     fn the_clock_of_the_client_orders_updates_before_those_of_the_instances() {
-        let exists = |updates: [LoggedUpdate; 2]| values(updates.iter()).values().any(|values| !values.is_empty());
+        let exists =
+            |updates: [LoggedUpdate; 2]| Effects::new(updates.iter()).values.values().any(|values| !values.is_empty());
         assert!(!exists([logged(2, 1_500, ChallengeChange::Delete), logged(1, 9_000, ChallengeChange::Add)]));
         assert!(exists([logged(1, 1_002, ChallengeChange::Add), logged(1, 1_001, ChallengeChange::Delete)]));
     }
@@ -186,6 +281,48 @@ mod tests {
         let mut log = empty_log();
         let times = [5_000, 5_000, 5_001, 6_000, 2_000].map(|now| log.time_of_receipt(now));
         assert_eq!(times, [5_000, 5_001, 5_002, 6_000, 2_000]);
+    }
+
+    /// Returns an addition and its deletion, both from yesterday.
+    fn old_pair() -> [LoggedUpdate; 2] {
+        let time = Timestamp::now().as_second().unsigned_abs() - 24 * HOUR;
+        [logged(time, 1, ChallengeChange::Add), logged(time, 2, ChallengeChange::Delete)]
+    }
+
+    /// Passes the content of a ConfigMap to the log. Returns the last octets of the MACs of the obsolete updates.
+    fn read(log: &mut UpdateLog, config_map: &str, updates: Vec<LoggedUpdate>) -> Vec<u8> {
+        log.set_stored(config_map.to_owned(), &updates);
+        log.update(log.active.clone(), updates);
+        log.obsolete("k").iter().map(|mac| mac[7]).collect()
+    }
+
+    #[test]
+    fn a_deletion_stays_as_long_as_another_cluster_has_the_addition() {
+        let (mut log, [addition, deletion]) = (empty_log(), old_pair());
+        assert!(read(&mut log, "a", vec![addition]).is_empty());
+        assert_eq!(read(&mut log, "b", vec![deletion]), [1]);
+        assert_eq!(read(&mut log, "a", Vec::new()), [2]);
+        read(&mut log, "b", Vec::new());
+        assert!(log.updates["k"].is_empty() && log.removed.is_empty());
+    }
+
+    #[test]
+    fn a_value_ends_although_its_deletion_was_missed() {
+        let (mut log, [addition, _]) = (empty_log(), old_pair());
+        read(&mut log, "a", vec![addition]);
+        assert_eq!(log.updates["k"].len(), 1);
+        read(&mut log, "a", Vec::new());
+        assert!(log.updates["k"].is_empty());
+    }
+
+    #[test]
+    fn old_updates_count_against_the_limit_only_while_their_values_live() {
+        let (mut log, [addition, deletion]) = (empty_log(), old_pair());
+        let next = logged(addition.signed_at + 1, 3, |name, _| ChallengeChange::Add(name, b"w".to_vec()));
+        read(&mut log, "a", vec![LoggedUpdate { octets: vec![0; MAX_OCTETS], ..addition }]);
+        assert!(log.admit(&next).is_err() && log.admit(&deletion).is_ok());
+        read(&mut log, "b", vec![deletion]);
+        assert!(log.admit(&next).is_ok());
     }
 
     #[test]

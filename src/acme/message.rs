@@ -143,8 +143,10 @@ impl ClientMessage {
             let hides = |owner: Name| data.is_delegation(&owner) || data.set(&owner, rtype::DNAME).is_some();
             if active.config.closest_zone(&name).is_none_or(|closest| closest.name != apex) {
                 return Err(UpdateResult::OutsideZone.because(format!("{name} is not in the zone {apex}")));
-            } else if name.labels().next() != Some(CHALLENGE_LABEL) {
-                return forbidden("only names that start with _acme-challenge can be changed");
+            } else if name.labels().next() != Some(CHALLENGE_LABEL) && !is_alias_target(&name, &active.config) {
+                return forbidden(
+                    "only names that start with _acme-challenge, and targets of `acmeChallenges`, can be changed",
+                );
             } else if !key.suffixes.iter().any(|suffix| name.is_at_or_below(suffix)) {
                 return forbidden("the name is not below the `suffixes` of the key");
             } else if zone.acme_challenges.is_some()
@@ -210,6 +212,15 @@ impl ClientMessage {
             .and_then(|(_, signer)| signer.sign(&signer.encode_response_tbs(&request.mac, response, &tsig).ok()?).ok());
         Some(make_tsig_record(name.clone(), tsig.set_mac(mac.unwrap_or_default())))
     }
+}
+
+/// Reports whether a zone's `acmeChallenges` leads to `name`, which then has the form `NAME.DOMAIN`.
+fn is_alias_target(name: &Name, config: &Config) -> bool {
+    config.zones.iter().any(|zone| {
+        let targets =
+            zone.acme_challenges.as_ref().and_then(|domain| Name::parse(&format!("{}{domain}", zone.name)).ok());
+        targets.is_some_and(|targets| name.is_at_or_below(&targets))
+    })
 }
 
 /// Returns the configured key that has signed `message`, which was decoded from `octets`.

@@ -14,7 +14,7 @@ use signpost_core::settings::{AcmeKey, ClusterConfig, Config};
 use signpost_kube::{ApiClient, ApiError, ErrorReason, Timing};
 
 use super::STORE_TIMEOUT;
-use super::log::{LIFETIME, LoggedUpdate};
+use super::log::{HOUR, LIFETIME, LoggedUpdate};
 use super::message::{Rejection, UpdateResult};
 use crate::source::access;
 use crate::source::kube::collection;
@@ -26,11 +26,13 @@ pub struct ChallengeStorage(Option<(Arc<Config>, ApiClient)>);
 
 impl ChallengeStorage {
     /// Stores an update, unless no cluster has an API server. `source` returns the status of a cluster's source.
+    /// `is_obsolete` reports whether a stored message has no effect.
     pub async fn write(
         &mut self,
         update: &LoggedUpdate,
         config: &Arc<Config>,
         source: impl Fn(&Label) -> Option<Arc<SourceStatus>>,
+        is_obsolete: impl Fn(&[u8]) -> bool,
     ) -> Result<(), Rejection> {
         let removed = || UpdateResult::Failed.because("the configuration has changed");
         let acme = config.acme.as_ref().ok_or_else(removed)?;
@@ -56,7 +58,7 @@ impl ChallengeStorage {
         let generation = api.generation();
         let result = async {
             access::verify_identity(api, &status).await?;
-            append(api, cluster, key, update).await
+            append(api, cluster, key, update, is_obsolete).await
         }
         .await;
         if let Err(error) = &result {
@@ -66,12 +68,13 @@ impl ChallengeStorage {
     }
 }
 
-/// Adds an entry to the ConfigMap of `key`, and removes its expired entries.
+/// Adds an entry to the ConfigMap of `key`, and removes the entries that have expired, or are old and obsolete.
 async fn append(
     api: &ApiClient,
     cluster: &ClusterConfig,
     key: &AcmeKey,
     update: &LoggedUpdate,
+    is_obsolete: impl Fn(&[u8]) -> bool,
 ) -> Result<(), ApiError> {
     let namespace = &cluster.acme.as_ref().expect("the own cluster has an API server").namespace;
     let (config_maps, name) =
@@ -91,8 +94,12 @@ async fn append(
                 "the ConfigMap {namespace}/{name} is not Signpost's; rename the key"
             )));
         }
-        let entries = stored["data"].as_object().into_iter().flat_map(|data| data.keys());
-        entries.filter(|entry| received_at(entry).is_none()).for_each(|entry| patch["data"][entry] = Value::Null);
+        for (entry, text) in stored["data"].as_object().into_iter().flatten() {
+            let octets = BASE64_STANDARD.decode(text.as_str().unwrap_or_default()).unwrap_or_default();
+            if received_at(entry, LIFETIME).is_none() || received_at(entry, HOUR).is_none() && is_obsolete(&octets) {
+                patch["data"][entry] = Value::Null;
+            }
+        }
     }
     match api.create_or_patch(config_maps, &name, &patch, &new).await {
         // Another instance has just created it.
@@ -103,13 +110,14 @@ async fn append(
 
 /// Returns the time of receipt and the message of each entry that may not have expired.
 pub fn decode(data: &BTreeMap<String, String>) -> impl Iterator<Item = (i64, Vec<u8>)> {
-    data.iter()
-        .filter_map(|(entry, text)| Some((received_at(entry)?, BASE64_STANDARD.decode(text).unwrap_or_default())))
+    data.iter().filter_map(|(entry, text)| {
+        Some((received_at(entry, LIFETIME)?, BASE64_STANDARD.decode(text).unwrap_or_default()))
+    })
 }
 
-/// Returns the time in the name of an entry, or `None` if the entry has expired by the clocks of all instances.
-fn received_at(entry: &str) -> Option<i64> {
+/// Returns the time in the name of an entry, or `None` if it is older than `seconds` by the clocks of all instances.
+fn received_at(entry: &str, seconds: u64) -> Option<i64> {
     const MARGIN: u64 = 600;
     let received: i64 = entry.split('.').next()?.parse().ok()?;
-    (Timestamp::now().as_millisecond().abs_diff(received) < (LIFETIME + MARGIN) * 1_000).then_some(received)
+    (Timestamp::now().as_millisecond().abs_diff(received) < (seconds + MARGIN) * 1_000).then_some(received)
 }

@@ -2,6 +2,11 @@
 
 use std::thread;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+use hickory_proto::op::{Message, MessageType, OpCode, Query};
+use hickory_proto::rr::rdata::TXT;
+use hickory_proto::rr::rdata::tsig::TsigAlgorithm;
+use hickory_proto::rr::{Name, RData, Record, RecordType, TSigner};
 use signpost_testkit::cluster::{Cluster, User};
 use signpost_testkit::dig::Dig;
 use signpost_testkit::resolvers::{DnsServer, DnsServerConfig};
@@ -61,6 +66,22 @@ impl Federation {
     fn nsupdate(&self, server: usize, options: &str, command: &str) -> Result<String, String> {
         let script = format!("server {} {UPDATE_PORT}\nupdate {command}\nsend", SERVERS[server]);
         self.sandbox.shell(&format!("echo '{script}' | nsupdate {options} -k first.key"))
+    }
+
+    /// Stores an addition with the first key in the first cluster, as an instance did `days` ago.
+    fn store_old_value(&self, name: &str, value: &str, days: i64) {
+        let parse = |name: &str| Name::from_ascii(format!("{name}.")).expect("a valid name");
+        let secret = self.sandbox.shell("grep -o '[A-Za-z0-9+/]*=' first.key").expect("the secret");
+        let secret = BASE64_STANDARD.decode(secret).expect("base64");
+        let signer = TSigner::new(secret, TsigAlgorithm::HmacSha256, parse("first"), 300).expect("a known algorithm");
+        let time = jiff::Timestamp::now().as_second() - days * 86_400;
+        let mut message = Message::new(1, MessageType::Query, OpCode::Update);
+        message.add_query(Query::query(parse(ZONE), RecordType::SOA));
+        message.add_authorities([Record::from_rdata(parse(name), 60, RData::TXT(TXT::new(vec![value.to_owned()])))]);
+        message.finalize(&signer, time as u64).expect("a signature");
+        let text = BASE64_STANDARD.encode(message.to_vec().expect("a valid message"));
+        let patch = format!(r#"{{"data": {{"{time}000.{value}": "{text}"}}}}"#);
+        self.clusters[0].kubectl(&["-n", "signpost", "patch", "configmap", "acme.first", "--type=merge", "-p", &patch]);
     }
 
     fn wait_for_values(&self, instance: &Signpost, name: &str, expected: &[&str]) {
@@ -138,10 +159,23 @@ fn instances_share_only_updates_that_are_signed_and_stored() {
     federation.nsupdate(1, "", &format!("add {name} 60 TXT more")).expect("an accepted update");
     assert!(!cluster.kubectl(&["-n", "signpost", "get", "configmap", "acme.first", "-o", "yaml"]).contains("expired"));
 
+    // cert-manager adds a value once, and may then wait for days. Later writes remove only the values that have ended.
+    let old = format!("_acme-challenge.old.shop.{ZONE}");
+    for (value, days) in [("expired", 8), ("pending", 6), ("finished", 1)] {
+        federation.store_old_value(&old, value, days);
+    }
+    federation.wait_for_values(&second, &old, &["finished", "pending"]);
+    federation.nsupdate(1, "", &format!("delete {old} TXT finished")).expect("an accepted update");
+    federation.wait_for_values(&first, &old, &["pending"]);
+    federation.nsupdate(0, "", &format!("add {old} 60 TXT new")).expect("an accepted update");
+    let stored = federation.clusters[0].kubectl(&["-n", "signpost", "get", "configmap", "acme.first", "-o", "yaml"]);
+    assert_eq!([".expired", ".pending", ".finished"].map(|entry| stored.contains(entry)), [false, true, false]);
+
     // A restart loses nothing. An update that cannot be stored is not confirmed.
     second.stop();
     let second = federation.start_instance(1, User::Reader);
     federation.wait_for_values(&second, &name, &["more", "udp"]);
+    federation.wait_for_values(&second, &old, &["new", "pending"]);
     let error = federation.nsupdate(1, "", &format!("add {name} 60 TXT lost")).expect_err("no permission");
     assert!(
         error.contains("SERVFAIL") && second.log().contains("use the account signpost-voter"),

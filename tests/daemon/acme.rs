@@ -198,6 +198,20 @@ fn a_key_has_a_limited_number_of_updates() {
     let codes = Vec::from_iter((0..501).map(|n| server.change("a", add(&format!("_acme-challenge.h{n}.shop"), "1"))));
     assert_eq!(codes.iter().position(|code| *code != ResponseCode::NoError), Some(500));
     assert_eq!(server.change("b", add(CHALLENGE, "1")), ResponseCode::NoError);
+    // The client can still remove its values.
+    let delete = |value| server.change("a", with_class(add("_acme-challenge.h0.shop", value), DNSClass::NONE));
+    assert_eq!([delete("1"), delete("unknown")], [ResponseCode::NoError, ResponseCode::Refused]);
+    assert_eq!(server.query("_acme-challenge.h0.shop", "TXT"), "NXDOMAIN");
+}
+
+#[test]
+fn the_targets_of_acme_challenges_can_be_changed() {
+    let (server, target) = (Server::start(), "www.example.org.acme.shop");
+    assert_eq!(server.change("a", add(target, "1")), ResponseCode::Refused);
+    server.reload_with("zones:\n", &format!("zones:\n- {{name: example.org, acmeChallenges: acme.shop.{ZONE}}}\n"));
+    wait_for("the zone", START_TIMEOUT, || check_equal(server.change("a", add(target, "1")), ResponseCode::NoError));
+    assert_eq!(server.query(target, "TXT"), "NOERROR 1");
+    assert_eq!(server.change("a", add("www.example.net.acme.shop", "1")), ResponseCode::Refused);
 }
 
 #[test]
