@@ -1,10 +1,11 @@
 //! `signpost publish`: writes one DNSEndpoint object per name, which ExternalDNS carries to a DNS provider.
 //!
 //! The process is a server without listeners. `clusters` decides whether its data is complete enough, `records` derives
-//! the content of an object from the record table, `objects` watches the stored objects, and `writer` removes the
-//! differences. docs/providers.md has the rules.
+//! the content of an object from the record table, `merge` keeps what another instance has written from newer data,
+//! `objects` watches the stored objects, and `writer` removes the differences. docs/providers.md has the rules.
 
 mod clusters;
+mod merge;
 mod objects;
 mod records;
 mod writer;
@@ -21,7 +22,7 @@ use signpost_core::table::{ChangedServices, TableReader};
 use tokio::time::{Instant, sleep};
 
 use self::clusters::Knowledge;
-pub use self::objects::{Content, DNS_ENDPOINTS, StoredObject, describe_error};
+pub use self::objects::{Content, DNS_ENDPOINTS, RecordSet, StoredObject, describe_error};
 pub use self::records::WILDCARD_REPLACEMENT;
 use self::records::{Desired, Hold};
 pub use self::writer::{CLIENT_NAME, run};

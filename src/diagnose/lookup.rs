@@ -30,13 +30,16 @@ pub fn find_name_servers(
 
 /// Returns the records of one type in the answer to a query.
 pub fn ask(server: SocketAddr, name: &str, rtype: RecordType) -> Result<Vec<Record>, String> {
+    Ok(answers(server, name, rtype)?.into_iter().filter(|record| record.record_type() == rtype).collect())
+}
+
+/// Returns the answer section for a query.
+pub fn answers(server: SocketAddr, name: &str, rtype: RecordType) -> Result<Vec<Record>, String> {
     let answer = query_udp(server, &[], name, rtype)
         .and_then(|answer| if answer.metadata.truncation { query_tcp(server, &[], name, rtype) } else { Ok(answer) })
         .map_err(|error| format!("{} does not answer ({error})", server.ip()))?;
     match answer.metadata.response_code {
-        ResponseCode::NoError | ResponseCode::NXDomain => {
-            Ok(answer.answers.into_iter().filter(|record| record.record_type() == rtype).collect())
-        }
+        ResponseCode::NoError | ResponseCode::NXDomain => Ok(answer.answers),
         code => Err(format!("{} answers {code} for {name} {rtype}", server.ip())),
     }
 }

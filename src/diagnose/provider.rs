@@ -4,21 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 use std::net::SocketAddr;
 
-use hickory_proto::rr::RecordType;
+use hickory_proto::rr::{Record, RecordType};
 use signpost_core::dns::names::Name;
 use signpost_core::model::{HostName, count_of};
 use signpost_core::settings::{Config, PublishConfig};
 use signpost_kube::{Collection, Timing};
 
 use super::cluster::describe_failure;
-use super::lookup::{ask, find_name_servers};
+use super::lookup::{answers, find_name_servers};
 use super::{Finding, FindingSink};
-use crate::publish::{CLIENT_NAME, Content, DNS_ENDPOINTS, StoredObject, WILDCARD_REPLACEMENT, describe_error};
+use crate::publish::{
+    CLIENT_NAME, Content, DNS_ENDPOINTS, RecordSet, StoredObject, WILDCARD_REPLACEMENT, describe_error,
+};
 use crate::source::access;
 
-/// Maximum number of names of one zone that are compared. Each needs up to three queries.
-const MAX_NAMES: usize = 200;
-/// Maximum number of different names that are reported for one zone.
+/// Number of names that are compared at the same time. Each needs up to four queries.
+const PARALLEL_NAMES: usize = 8;
+/// `--txt-owner-id` in docs/providers.md.
+const DEFAULT_OWNER: &str = "signpost";
+/// Maximum number of names of one zone that are reported because ExternalDNS has not updated them.
 const MAX_DIFFERENCES: usize = 10;
 
 pub(super) fn check(
@@ -37,7 +41,8 @@ pub(super) fn check(
         let is_own = |name: &str| HostName::parse(name).is_ok_and(|host| config.zone_of(&host) == Some(zone));
         let objects = Vec::from_iter(objects.iter().filter(|(name, _)| is_own(name)));
         let mut print = |finding| report(&format!("zone {}", zone.name), &finding);
-        if let Some(Err(error)) = (!objects.is_empty()).then(|| check_zone(resolver, &zone.name, &objects, &mut print))
+        if let Some(Err(error)) =
+            (!objects.is_empty()).then(|| check_zone(resolver, &zone.name, publish, &objects, &mut print))
         {
             print(Finding::failed(format!("the provider's name servers cannot be asked: {error}")));
         }
@@ -64,10 +69,11 @@ async fn read_objects(publish: &PublishConfig) -> Result<BTreeMap<String, Conten
     Ok(objects)
 }
 
-/// Compares a sample of the objects with the answers of the provider's name servers, which are asked in turn.
+/// Compares the objects with the answers of the provider's name servers, which are asked in turn.
 fn check_zone(
     resolver: Option<SocketAddr>,
     zone: &Name,
+    publish: &PublishConfig,
     objects: &[(&String, &Content)],
     print: &mut impl FnMut(Finding),
 ) -> Result<(), String> {
@@ -76,40 +82,147 @@ fn check_zone(
     let names = successors(Some(zone.clone()), Name::parent).filter(|name| name == zone || name.label_count() > 1);
     let servers =
         find_name_servers(resolver, names).map_err(|error| error + "; for a private zone, set `resolvers`")?;
-    let (sample, mut differences) = (objects.iter().step_by(objects.len().div_ceil(MAX_NAMES)), Vec::new());
-    for ((name, content), server) in sample.clone().zip(servers.iter().cycle()) {
-        differences.extend(compare(*server, name, content)?);
+    let read = |chunk: &[(&String, &Content)]| -> Result<Vec<ProviderName>, String> {
+        chunk.iter().zip(servers.iter().cycle()).map(|((name, _), server)| ProviderName::read(*server, name)).collect()
+    };
+    let chunks: Result<Vec<_>, String> = std::thread::scope(|scope| {
+        let chunks = objects.chunks(objects.len().div_ceil(PARALLEL_NAMES));
+        let threads = Vec::from_iter(chunks.map(|chunk| scope.spawn(move || read(chunk))));
+        threads.into_iter().map(|thread| thread.join().expect("queries do not panic")).collect()
+    });
+    let names = Vec::from_iter(chunks?.into_iter().flatten());
+    let owner = find_owner(&names, publish.namespace.as_str());
+    let (mut unowned, mut differences) = (0, Vec::new());
+    for (found, (_, content)) in names.iter().zip(objects) {
+        if let Some(obstacle) = found.obstacle(owner) {
+            let (name, change) = (&found.name, found.takeover(content, owner).join("\n    "));
+            unowned += 1;
+            print(Finding::failed(format!(
+                "ExternalDNS will never change {name}: {obstacle}. Stop its old writer, and then make this change in one \
+                 step (docs/providers.md):\n    {change}"
+            )));
+        } else {
+            differences.extend(found.difference(content));
+        }
     }
-    let (different, compared, all) = (differences.len(), sample.len(), objects.len());
+    let (different, all) = (differences.len(), count_of(objects.len(), "name"));
     differences.into_iter().take(MAX_DIFFERENCES).for_each(|difference| print(Finding::failed(difference)));
-    let text = format!("compared {compared} of {} with the provider, different: {different}", count_of(all, "name"));
-    print(if different == 0 { Finding::passed(text) } else { Finding::warned(text) });
+    let text = format!("compared {all} with the provider, not owned: {unowned}, different: {different}");
+    print(if unowned + different == 0 { Finding::passed(text) } else { Finding::warned(text) });
     Ok(())
 }
 
-/// Describes the difference between an object and the answers of `server`, if any, with its likely cause.
-fn compare(server: SocketAddr, name: &str, content: &Content) -> Result<Option<String>, String> {
-    for (rtype, label) in [(RecordType::A, "_own-a"), (RecordType::AAAA, "_own-aaaa")] {
-        let sets = Vec::from_iter(content.sets.iter().filter(|set| set.record_type == rtype.to_string()));
-        let wanted = BTreeSet::from_iter(sets.iter().flat_map(|set| set.targets.iter().cloned()));
-        let found = BTreeSet::from_iter(ask(server, name, rtype)?.iter().map(|record| record.data.to_string()));
-        // With weights or regions, Route 53 answers with one of the sets.
-        let is_routed = sets.iter().any(|set| !set.set_identifier.is_empty());
-        if found == wanted || is_routed && !found.is_empty() && found.is_subset(&wanted) {
-            continue;
-        }
-        let owner = format!("{label}.{}", name.replace('*', WILDCARD_REPLACEMENT));
-        let is_owned = !ask(server, &owner, RecordType::TXT)?.is_empty();
-        let cause = match (is_owned, found.is_empty()) {
-            (false, false) => {
-                format!("ExternalDNS does not own it without the TXT record {owner}; delete the old records")
-            }
-            _ if is_routed => "if the provider is not Route 53, set `publish.routing` to plain".to_owned(),
-            _ => "if this lasts for a minute, check the log and the flags of ExternalDNS".to_owned(),
+/// Returns the owner ID of the ExternalDNS that reads `namespace`. The TXT records that it has written name their objects.
+fn find_owner<'a>(names: &'a [ProviderName], namespace: &str) -> &'a str {
+    let resource = format!("external-dns/resource=crd/{namespace}/");
+    let marks = names.iter().flat_map(|name| &name.sets).flat_map(|set| &set.marks);
+    marks.filter(|mark| mark.contains(&resource)).find_map(|mark| owner_in(mark)).unwrap_or(DEFAULT_OWNER)
+}
+
+/// Returns the owner ID in the text of a TXT record, if ExternalDNS accepts that record.
+fn owner_in(mark: &str) -> Option<&str> {
+    let mut labels = mark.trim_matches('"').split(',');
+    labels.clone().find(|label| *label == "heritage=external-dns")?;
+    labels.find_map(|label| label.strip_prefix("external-dns/owner="))
+}
+
+/// Returns the name of the TXT record with which ExternalDNS marks the records of one type as its own.
+fn mark_name(name: &str, rtype: &str) -> String {
+    format!("_own-{}.{}", rtype.to_lowercase(), name.replace('*', WILDCARD_REPLACEMENT))
+}
+
+/// Records of a name at one name server of the provider.
+struct ProviderName {
+    name: String,
+    server: SocketAddr,
+    has_cname: bool,
+    /// A and AAAA records.
+    sets: Vec<ProviderSet>,
+}
+
+struct ProviderSet {
+    rtype: String,
+    addresses: BTreeSet<String>,
+    /// Texts of the TXT records at [`mark_name`]. They are only read if there are addresses.
+    marks: BTreeSet<String>,
+}
+
+impl ProviderName {
+    fn read(server: SocketAddr, name: &str) -> Result<ProviderName, String> {
+        // Returns `None` for an alias, because the other records of that answer belong to its target.
+        let read = |name: &str, rtype: RecordType| {
+            let records = answers(server, name, rtype)?;
+            let is_alias = records.iter().any(|record| record.record_type() == RecordType::CNAME);
+            let text = |record: &Record| (record.record_type() == rtype).then(|| record.data.to_string());
+            Ok::<_, String>((!is_alias).then(|| BTreeSet::from_iter(records.iter().filter_map(text))))
         };
-        return Ok(Some(format!(
-            "{name} has the {rtype} records {found:?} at {server} instead of {wanted:?}: {cause}"
-        )));
+        let mut found = ProviderName { name: name.to_owned(), server, has_cname: false, sets: Vec::new() };
+        for rtype in [RecordType::A, RecordType::AAAA] {
+            let addresses = read(name, rtype)?;
+            found.has_cname |= addresses.is_none();
+            let (addresses, rtype) = (addresses.unwrap_or_default(), rtype.to_string());
+            let marks = if addresses.is_empty() { None } else { read(&mark_name(name, &rtype), RecordType::TXT)? };
+            found.sets.push(ProviderSet { rtype, addresses, marks: marks.unwrap_or_default() });
+        }
+        Ok(found)
     }
-    Ok(None)
+
+    /// Returns the reason why the ExternalDNS with the ID `owner` leaves the name alone, if it does.
+    fn obstacle(&self, owner: &str) -> Option<String> {
+        if self.has_cname {
+            return Some("it has a CNAME record".to_owned());
+        }
+        self.sets.iter().filter(|set| !set.addresses.is_empty()).find_map(|ProviderSet { rtype, marks, .. }| {
+            let name = mark_name(&self.name, rtype);
+            match marks.iter().find(|mark| owner_in(mark) != Some(owner)) {
+                Some(mark) => Some(format!("the TXT record {name} is {mark:?}, which does not name the owner {owner}")),
+                None => marks.is_empty().then(|| format!("its {rtype} records lack the TXT record {name}")),
+            }
+        })
+    }
+
+    /// Returns the change that gives the name to `owner`, in the syntax of nsupdate.
+    ///
+    /// It replaces equal addresses too. They may come from an alias record, or from a wildcard, which would no longer
+    /// match once the name has a TXT record below it.
+    fn takeover(&self, content: &Content, owner: &str) -> Vec<String> {
+        let name = &self.name;
+        let mut lines = Vec::from_iter(self.has_cname.then(|| format!("update delete {name}. CNAME")));
+        for ProviderSet { rtype, addresses, marks } in &self.sets {
+            lines.extend((!addresses.is_empty()).then(|| format!("update delete {name}. {rtype}")));
+            lines.extend((!marks.is_empty()).then(|| format!("update delete {}. TXT", mark_name(name, rtype))));
+        }
+        for RecordSet { record_type, ttl, targets, set_identifier, provider_specific, .. } in &content.sets {
+            for property in provider_specific {
+                lines.push(format!(
+                    "; with the set identifier {set_identifier} and {} {}:",
+                    property.name, property.value
+                ));
+            }
+            lines.extend(targets.iter().map(|address| format!("update add {name}. {ttl} {record_type} {address}")));
+            let mark = mark_name(name, record_type);
+            // ExternalDNS deletes the record with this TTL, and Route 53 refuses a deletion with another one.
+            lines.push(format!("update add {mark}. 300 TXT \"heritage=external-dns,external-dns/owner={owner}\""));
+        }
+        lines.push("send".to_owned());
+        lines
+    }
+
+    /// Describes the difference from an object, if any, with its likely cause.
+    fn difference(&self, content: &Content) -> Option<String> {
+        let ProviderName { name, server, .. } = self;
+        self.sets.iter().find_map(|ProviderSet { rtype, addresses: found, .. }| {
+            let sets = Vec::from_iter(content.sets.iter().filter(|set| set.record_type == *rtype));
+            let wanted = BTreeSet::from_iter(sets.iter().flat_map(|set| set.targets.iter().cloned()));
+            // With weights or regions, Route 53 answers with one of the sets.
+            let is_routed = sets.iter().any(|set| !set.set_identifier.is_empty());
+            let is_equal = *found == wanted || is_routed && !found.is_empty() && found.is_subset(&wanted);
+            let cause = match is_routed {
+                true => "delete old sets of the name; if the provider is not Route 53, set `publish.routing` to plain",
+                false => "if this lasts for a minute, check the log and the flags of ExternalDNS",
+            };
+            (!is_equal)
+                .then(|| format!("{name} has the {rtype} records {found:?} at {server} instead of {wanted:?}: {cause}"))
+        })
+    }
 }

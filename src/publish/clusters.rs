@@ -3,31 +3,47 @@
 //! An instance of `signpost serve` with incomplete data affects only the resolvers that ask it. The records at a provider
 //! affect all clients, so the rules here are stricter.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use signpost_core::health::HealthMonitor;
 use signpost_core::index::{ObjectKind, Requirement};
 use signpost_core::model::{ClusterId, Label, Moment};
 use signpost_core::settings::{ClusterConfig, ExportRule};
+use signpost_kube::DataGaps;
 
+use super::objects::OtherWrite;
 use crate::report::Inspector;
 
-/// Time after the start from which a cluster's snapshot is used for the kinds that cannot be listed.
-const MAX_WAIT_FOR_FAILING_LISTS: std::time::Duration = std::time::Duration::from_secs(60);
+/// Time after which a cluster's snapshot, or its last objects, are used for the kinds that cannot be listed.
+const MAX_WAIT_FOR_FAILING_LISTS: Duration = Duration::from_secs(60);
+/// Longest time between two contacts with a working API server. An idle one responds every 25 s.
+const MAX_CONTACT_AGE: Duration = Duration::from_secs(30);
+/// Time after a contact in which the changes of the other kinds arrive.
+const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 /// Gaps in the data of this instance.
 pub struct Knowledge {
     /// Reasons why this instance must write nothing, such as `berlin: not synced`.
     pub pauses: Vec<String>,
-    /// Clusters without data. Names that have their addresses must not change.
+    /// Clusters without data, or with data that may be older than the objects. Their part of an object must not change.
     pub unsynced: Vec<Label>,
     /// Time up to which the data of all clusters is known to be complete; `None` if the data of one is incomplete. A name that
     /// disappeared before this time is therefore in no cluster.
     pub complete_until: Option<Moment>,
+    /// Numbers of the clusters that this instance cannot read.
+    pub gaps: DataGaps,
 }
 
 impl Knowledge {
     pub fn new(state: &Inspector<'_>) -> Knowledge {
         let (control, config) = (state.control, state.control.config());
-        let mut knowledge = Knowledge { pauses: Vec::new(), unsynced: Vec::new(), complete_until: Some(state.now) };
+        let mut knowledge = Knowledge {
+            pauses: Vec::new(),
+            unsynced: Vec::new(),
+            complete_until: Some(state.now),
+            gaps: DataGaps::default(),
+        };
         let (mut clusters, mut lost) = (0_usize, 0);
         for (id, cluster) in config.clusters_with_ids().filter(|(_, cluster)| cluster.export != ExportRule::Nothing) {
             let tracked = control.cluster(id);
@@ -47,6 +63,11 @@ impl Knowledge {
             }
             let contact = is_listed.then(|| last_contact(state, id, cluster)).flatten();
             knowledge.complete_until = knowledge.complete_until.min(contact);
+            if cluster.weight > 0 && cluster.source.is_api_server() {
+                let is_silent = state.source(id).last_contact().is_none_or(|at| at + MAX_CONTACT_AGE < state.now);
+                knowledge.gaps.certain += usize::from(is_lost || is_stuck);
+                knowledge.gaps.possible += usize::from(is_lost || is_stuck || is_silent);
+            }
             (clusters, lost) = (clusters + 1, lost + usize::from(is_lost && cluster.weight > 0));
         }
         if config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed) {
@@ -60,6 +81,52 @@ impl Knowledge {
             knowledge.pauses.push("no probed address works".to_owned());
         }
         knowledge
+    }
+}
+
+/// Progress of this instance since another one last wrote an object.
+///
+/// Only a later contact with a cluster proves that this instance has all data that the other one had. All times are
+/// local, so neither wrong clocks nor restored resourceVersions matter, and peers need no rule of their own.
+#[derive(Default)]
+pub struct CatchUp {
+    write: Option<OtherWrite>,
+    /// Clusters with a later contact, and the time at which it was noticed; `None`: their data has arrived since.
+    contacts: BTreeMap<Label, Option<Moment>>,
+}
+
+impl CatchUp {
+    /// Returns the clusters whose data may be older than that of the last `write` of another instance.
+    pub fn outdated_clusters(&mut self, state: &Inspector<'_>, write: Option<OtherWrite>) -> Vec<Label> {
+        if self.write != write {
+            *self = CatchUp { write, contacts: BTreeMap::new() };
+        }
+        let written = match write {
+            None => return Vec::new(),
+            Some(OtherWrite::BeforeStart) => Moment::default(),
+            Some(OtherWrite::Before(time)) => Moment(state.now.0.saturating_sub(time.elapsed())),
+        };
+        let (control, mut outdated) = (state.control, Vec::new());
+        for (id, cluster) in control.config().clusters_with_ids() {
+            if cluster.export == ExportRule::Nothing || cluster.weight == 0 || !cluster.source.is_api_server() {
+                continue;
+            }
+            if state.source(id).last_contact() <= Some(written) {
+                outdated.push(cluster.name.clone());
+                continue;
+            }
+            let noticed = self.contacts.entry(cluster.name.clone()).or_insert(Some(state.now));
+            // After an outage, the kinds return one by one.
+            let is_incomplete = || {
+                state.source(id).conditions().errors().next().is_some()
+                    || control.pending_work().is_some()
+                    || control.index().held_deletions().iter().any(|held| held.cluster == id)
+            };
+            let wait = || if is_incomplete() { MAX_WAIT_FOR_FAILING_LISTS } else { SETTLING_TIME };
+            *noticed = noticed.filter(|at| state.now < *at + wait());
+            outdated.extend(noticed.map(|_| cluster.name.clone()));
+        }
+        outdated
     }
 }
 

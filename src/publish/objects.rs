@@ -1,7 +1,10 @@
 //! Format of DNSEndpoint objects, and the watched copy of those in the API server.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -16,6 +19,8 @@ pub const DNS_ENDPOINTS: Collection<'_> = Collection::new("externaldns.k8s.io/v1
 const LABEL: &str = "signpost.dev/published";
 const CLUSTERS_ANNOTATION: &str = "signpost.dev/clusters";
 const FAILING_ANNOTATION: &str = "signpost.dev/failing";
+/// Annotation that identifies the last write: the process, and the resourceVersion that it has replaced.
+const WRITE_ANNOTATION: &str = "signpost.dev/write";
 /// End of the name of a wildcard's object. Names of objects cannot contain `*`, and no top-level domain has this name.
 const WILDCARD_SUFFIX: &str = ".wildcard";
 /// Maximum number of objects in a list.
@@ -26,9 +31,29 @@ const MAX_OBJECTS: usize = 1_000_000;
 pub struct Content {
     pub sets: Vec<RecordSet>,
     /// Clusters whose addresses are in `sets`.
-    pub clusters: BTreeSet<String>,
+    pub clusters: ClusterParts,
     /// Endpoints that fail their probes, as `HOST:PORT`.
     pub failing: BTreeSet<String>,
+}
+
+/// Parts of an object by the names of their clusters.
+pub type ClusterParts = BTreeMap<String, ClusterPart>;
+
+/// Addresses of one cluster in an object, with the facts that an instance without this cluster's data needs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterPart {
+    pub addresses: BTreeSet<IpAddr>,
+    /// Host names of the load balancers.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub hostnames: BTreeSet<String>,
+    /// Step on the ladder. 3 stands for all later steps too, because instances can differ about them.
+    pub step: u8,
+    /// Position in the name's order.
+    pub group: u16,
+    /// Weight, if the provider uses it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub weight: Option<u16>,
 }
 
 /// Item of `spec.endpoints`.
@@ -60,7 +85,7 @@ pub struct Property {
 impl Content {
     /// Returns the DNSEndpoint of `name`. It is also a merge patch that replaces an earlier content.
     pub fn to_object(&self, name: &str, namespace: &Label) -> Value {
-        let join = |items: &BTreeSet<String>| Vec::from_iter(items.iter().map(String::as_str)).join(",");
+        let failing = Vec::from_iter(self.failing.iter().map(String::as_str)).join(",");
         json!({
             "apiVersion": DNS_ENDPOINTS.api_version,
             "kind": DNS_ENDPOINTS.kind,
@@ -68,7 +93,7 @@ impl Content {
                 "name": object_name(name),
                 "namespace": namespace.as_str(),
                 "labels": {LABEL: "true"},
-                "annotations": {CLUSTERS_ANNOTATION: join(&self.clusters), FAILING_ANNOTATION: join(&self.failing)},
+                "annotations": {CLUSTERS_ANNOTATION: json!(self.clusters).to_string(), FAILING_ANNOTATION: failing},
             },
             "spec": {"endpoints": self.sets},
         })
@@ -87,6 +112,8 @@ pub struct StoredObject {
     pub resource_version: String,
     /// `None`: Signpost did not write the object.
     pub content: Option<Content>,
+    /// Value of [`WRITE_ANNOTATION`].
+    write: String,
 }
 
 impl StoredObject {
@@ -95,18 +122,16 @@ impl StoredObject {
         let object: Value = serde_json::from_slice(encoded.bytes()).map_err(|error| error.to_string())?;
         let metadata = &object["metadata"];
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let list = |key| text(&metadata["annotations"][key]).split_terminator(',').map(str::to_owned).collect();
+        let annotation = |key: &str| text(&metadata["annotations"][key]);
         let content = (metadata["labels"][LABEL] == "true").then(|| Content {
             sets: Vec::deserialize(&object["spec"]["endpoints"]).unwrap_or_default(),
-            clusters: list(CLUSTERS_ANNOTATION),
-            failing: list(FAILING_ANNOTATION),
+            clusters: serde_json::from_str(&annotation(CLUSTERS_ANNOTATION)).unwrap_or_default(),
+            failing: annotation(FAILING_ANNOTATION).split_terminator(',').map(str::to_owned).collect(),
         });
         let name = text(&metadata["name"]);
         let name = name.strip_suffix(WILDCARD_SUFFIX).map_or(name.clone(), |parent| format!("*.{parent}"));
-        Ok((
-            name,
-            StoredObject { uid: text(&metadata["uid"]), resource_version: text(&metadata["resourceVersion"]), content },
-        ))
+        let (uid, resource_version) = (text(&metadata["uid"]), text(&metadata["resourceVersion"]));
+        Ok((name, StoredObject { uid, resource_version, content, write: annotation(WRITE_ANNOTATION) }))
     }
 }
 
@@ -122,31 +147,77 @@ pub fn describe_error(error: &ApiError) -> String {
 /// Objects by domain name.
 pub type Objects = BTreeMap<String, Arc<StoredObject>>;
 
+/// Time of a write by another process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OtherWrite {
+    BeforeStart,
+    Before(Instant),
+}
+
 /// Receiver of the list and watch of all DNSEndpoints in the namespace.
 pub struct ObjectStore {
     /// Objects, or the reason why they are unknown.
     objects: Mutex<Result<Objects, String>>,
     /// Names whose objects have changed.
     pub changed: Mailbox<BTreeSet<String>>,
-}
-
-impl Default for ObjectStore {
-    fn default() -> ObjectStore {
-        ObjectStore { objects: Mutex::new(Err("not listed yet".to_owned())), changed: Mailbox::default() }
-    }
+    /// True while this instance leads. A deletion is then not that of another instance.
+    pub is_leader: AtomicBool,
+    /// Name of this process in [`WRITE_ANNOTATION`].
+    process: String,
+    other_write: Mutex<Option<OtherWrite>>,
+    /// True until the first attempt to list has ended.
+    is_starting: AtomicBool,
 }
 
 impl ObjectStore {
+    /// Creates the store of the instance `identity`.
+    pub fn new(identity: &str) -> ObjectStore {
+        ObjectStore {
+            objects: Mutex::new(Err("not listed yet".to_owned())),
+            changed: Mailbox::default(),
+            is_leader: AtomicBool::new(false),
+            process: format!("{identity}_{:016x}", getrandom::u64().unwrap_or_default()),
+            other_write: Mutex::default(),
+            is_starting: AtomicBool::new(true),
+        }
+    }
+
+    /// Marks `object` as a write of this process, which must replace the version `stored`.
+    pub fn mark(&self, mut object: Value, stored: Option<&StoredObject>) -> Value {
+        let version = stored.map_or("", |stored| stored.resource_version.as_str());
+        object["metadata"]["resourceVersion"] = version.into();
+        object["metadata"]["annotations"][WRITE_ANNOTATION] = format!("{}/{version}", self.process).into();
+        object
+    }
+
+    /// Returns the last write of another process. It covers the results of all earlier calls of [`Self::objects`].
+    pub fn other_write(&self) -> MutexGuard<'_, Option<OtherWrite>> {
+        self.other_write.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the change of an object, if another instance has made it.
+    fn observe(&self, before: Option<&Arc<StoredObject>>, after: Option<&Arc<StoredObject>>) {
+        let before = before.map_or("", |object| object.write.as_str());
+        let is_other = match after.map(|object| object.write.as_str()) {
+            Some(write) => !write.is_empty() && write != before && !write.starts_with(&self.process),
+            None => !before.is_empty() && !self.is_leader.load(Relaxed),
+        };
+        if is_other {
+            let is_starting = self.is_starting.load(Relaxed);
+            *self.other_write() =
+                Some(if is_starting { OtherWrite::BeforeStart } else { OtherWrite::Before(Instant::now()) });
+        }
+    }
+
     pub fn objects(&self) -> MutexGuard<'_, Result<Objects, String>> {
         self.objects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn apply(&self, encoded: &EncodedObject, exists: bool) -> Result<(), ApiError> {
         let (name, object) = StoredObject::decode(encoded).map_err(ApiError::Protocol)?;
-        match (&mut *self.objects(), exists) {
-            (Ok(objects), true) => drop(objects.insert(name.clone(), Arc::new(object))),
-            (Ok(objects), false) => drop(objects.remove(&name)),
-            (Err(_), _) => {}
+        if let Ok(objects) = &mut *self.objects() {
+            let before = if exists { objects.insert(name.clone(), Arc::new(object)) } else { objects.remove(&name) };
+            self.observe(before.as_ref(), objects.get(&name));
         }
         self.changed.update(|names| names.extend([name]));
         Ok(())
@@ -163,9 +234,13 @@ impl ReflectorStore for ObjectStore {
     }
 
     async fn replace(&self, list: Objects, _: &[String], _: bool) {
-        let listed: Vec<String> = list.keys().cloned().collect();
-        let before = std::mem::replace(&mut *self.objects(), Ok(list)).unwrap_or_default();
-        self.changed.update(|names| names.extend(before.into_keys().chain(listed)));
+        let (mut objects, empty) = (self.objects(), Objects::new());
+        let before = objects.as_ref().unwrap_or(&empty);
+        let all = BTreeSet::from_iter(before.keys().chain(list.keys()).cloned());
+        all.iter().for_each(|name| self.observe(before.get(name), list.get(name)));
+        *objects = Ok(list);
+        self.is_starting.store(false, Relaxed);
+        self.changed.update(|names| names.extend(all));
     }
 
     async fn store(&self, object: &EncodedObject) -> Result<(), ApiError> {
@@ -185,6 +260,7 @@ impl ReflectorStore for ObjectStore {
     }
 
     fn report_error(&self, error: &ApiError, is_repeated: bool) {
+        self.is_starting.store(false, Relaxed);
         let (reason, error) = (error.reason(), describe_error(error));
         if !is_repeated && reason != ErrorReason::Gone {
             warn!(reason = reason.label(), error, "cannot list or watch the DNSEndpoints, retrying");

@@ -9,13 +9,14 @@ use signpost_core::dns::wire::Question;
 use signpost_core::location::aws_regions;
 use signpost_core::model::health::Vote;
 use signpost_core::model::{FederatedKey, Health, Label, View};
-use signpost_core::routing::Omission;
+use signpost_core::routing::{Omission, Step};
 use signpost_core::settings::{ClusterConfig, Config, ProviderRouting};
 use signpost_core::table::{ClientAddress, TableReader};
 
 use super::clusters::Knowledge;
+use super::merge::{self, KnownCluster};
 use super::names_of;
-use super::objects::{Content, Property, RecordSet};
+use super::objects::{ClusterPart, ClusterParts, Content, Property, RecordSet};
 use crate::report::Inspector;
 
 /// Maximum length of a name. ExternalDNS marks it as its own with a TXT record at `_own-aaaa.NAME`, which must fit into 253
@@ -30,8 +31,9 @@ const MAX_WEIGHT: u32 = 255;
 
 /// State that the object of a name should have.
 pub enum Desired {
-    /// `awaits_verdict` is true if an address is listed as failing only because the stored object lists it.
-    Present { content: Content, awaits_verdict: bool },
+    /// `awaits_verdict` is true if an address is listed as failing only because the stored object lists it. `hold` says
+    /// why a part of the stored object stays.
+    Present { content: Content, awaits_verdict: bool, hold: Option<Hold> },
     /// The name has no address in the data of this instance.
     Absent,
     /// The object must stay as it is.
@@ -42,7 +44,7 @@ pub enum Desired {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, strum::IntoStaticStr, strum::VariantNames)]
 #[strum(serialize_all = "snake_case")]
 pub enum Hold {
-    #[error("it has addresses of the cluster {0}, which is not synced; if that cluster is down, set its weight to 0")]
+    #[error("this instance has no current data of the cluster {0}; if that cluster is down, set its weight to 0")]
     Unsynced(Label),
     #[error("the host name of a load balancer is being resolved")]
     Resolving,
@@ -67,49 +69,65 @@ pub fn desired(
     stored: &Content,
 ) -> Desired {
     let config = state.control.config();
-    if let Some(cluster) = knowledge.unsynced.iter().find(|cluster| stored.clusters.contains(cluster.as_str())) {
-        return Desired::Held(Hold::Unsynced(cluster.clone()));
-    }
     // A wildcard can match the name too.
     let is_own = |service: &ServiceExplanation| names_of(&service.key, config).iter().any(|own| own == name);
-    let Some(service) = look_up(reader, name).filter(|service| is_own(service) && !service.is_static) else {
-        return Desired::Absent;
+    let service = look_up(reader, name).filter(is_own);
+    let own = match &service {
+        Some(service) if service.is_static => return Desired::Absent,
+        Some(service) => OwnData::new(state, service, &stored.failing),
+        None => OwnData::default(),
     };
-    let unresolved = state
-        .control
-        .hostnames()
-        .without_addresses(state.control.shared_key(&service.key))
-        .min_by_key(|(_, has_failed)| *has_failed);
-    let (failing, unconfirmed) = failing_addresses(state, &service.key, &stored.failing);
-    // The primary may be dead, which only the stored object knows. Until a probe decides, the standby stays.
-    let is_unconfirmed = |candidate: &CandidateExplanation| {
-        candidate.view.iter().flat_map(|view| &view.addresses).all(|address| unconfirmed.contains(address))
-    };
-    let is_stored_standby = |candidate: &CandidateExplanation| {
-        candidate.role.band == Err(Omission::Standby) && stored.clusters.contains(&candidate.name)
-    };
-    let mut active = service.candidates.iter().filter(|candidate| candidate.role.band.is_ok());
-    if active.all(is_unconfirmed) && service.candidates.iter().any(is_stored_standby) {
-        return Desired::Present { content: stored.clone(), awaits_verdict: true };
+    if service.as_ref().is_some_and(|service| keeps_standby(service, &own.unconfirmed, stored)) {
+        return Desired::Present { content: stored.clone(), awaits_verdict: true, hold: None };
     }
-    let mut content = Content { failing, ..Content::default() };
-    for (v4, _) in [true, false].into_iter().zip(service.families).filter(|(_, exists)| *exists) {
-        let selected = select(&service, v4, &unconfirmed);
-        content.clusters.extend(selected.iter().map(|(candidate, _)| candidate.name.clone()));
-        let (dns_name, record_type) = (name.to_owned(), if v4 { "A" } else { "AAAA" }.to_owned());
-        let empty = RecordSet { dns_name, record_type, ttl: service.ttl, ..RecordSet::default() };
-        match record_sets(&empty, &selected, config) {
+    let has_part =
+        |name: &&Label| [&own.selected, &stored.clusters].iter().any(|parts| parts.contains_key(name.as_str()));
+    let (mut clusters, mut failing, mut ttl, mut hold) = (own.selected.clone(), own.failing, own.ttl, None);
+    if let Some(cluster) = knowledge.unsynced.iter().find(has_part) {
+        let is_outdated = |name: &str| knowledge.unsynced.iter().any(|cluster| cluster.as_str() == name);
+        clusters = merge::merge(&own.clusters, &own.selected, &stored.clusters, is_outdated);
+        if clusters.is_empty() {
+            return Desired::Held(Hold::Unsynced(cluster.clone()));
+        }
+        // An annotation in the cluster may have set the TTL.
+        ttl = stored.sets.first().map_or(ttl, |set| set.ttl);
+        hold = (clusters != own.selected || ttl != own.ttl).then(|| Hold::Unsynced(cluster.clone()));
+    }
+    if !knowledge.unsynced.is_empty() {
+        failing.extend(stored.failing.difference(&own.probed).cloned());
+    }
+    let mut content = Content { sets: Vec::new(), clusters, failing };
+    for (v4, record_type) in [(true, "A"), (false, "AAAA")] {
+        let empty =
+            RecordSet { dns_name: name.to_owned(), record_type: record_type.to_owned(), ttl, ..RecordSet::default() };
+        match record_sets(&empty, &content.clusters, v4, config) {
             Ok(sets) => content.sets.extend(sets),
             Err(hold) => return Desired::Held(hold),
         }
     }
+    let unresolved = service.as_ref().and_then(|service| {
+        let hostnames = state.control.hostnames().without_addresses(state.control.shared_key(&service.key));
+        hostnames.min_by_key(|(_, has_failed)| *has_failed)
+    });
     match unresolved {
         Some((_, false)) => Desired::Held(Hold::Resolving),
         Some((hostname, true)) if content.sets.is_empty() => Desired::Held(Hold::Unresolved(hostname.to_owned())),
         _ if content.sets.is_empty() => Desired::Absent,
         _ if name.replace('*', WILDCARD_REPLACEMENT).len() > MAX_NAME_LENGTH => Desired::Held(Hold::TooLong),
-        _ => Desired::Present { content, awaits_verdict: !unconfirmed.is_empty() },
+        _ => Desired::Present { content, awaits_verdict: !own.unconfirmed.is_empty(), hold },
     }
+}
+
+/// Reports whether the primary may be dead, which only the stored object knows. Until a probe decides, the standby stays.
+fn keeps_standby(service: &ServiceExplanation, unconfirmed: &[IpAddr], stored: &Content) -> bool {
+    let is_unconfirmed = |candidate: &CandidateExplanation| {
+        candidate.view.iter().flat_map(|view| &view.addresses).all(|address| unconfirmed.contains(address))
+    };
+    let is_stored_standby = |candidate: &CandidateExplanation| {
+        candidate.role.band == Err(Omission::Standby) && stored.clusters.contains_key(&candidate.name)
+    };
+    let mut active = service.candidates.iter().filter(|candidate| candidate.role.band.is_ok());
+    active.all(is_unconfirmed) && service.candidates.iter().any(is_stored_standby)
 }
 
 /// Returns the service that answers external queries for `name`.
@@ -123,29 +141,85 @@ fn look_up(reader: &TableReader, name: &str) -> Option<ServiceExplanation> {
     })
 }
 
-/// Returns the addresses of a service that fail their probes, and the IP addresses that only the record table takes for healthy.
-///
-/// A process serves an address that it has never reached, because a firewall may block the probes. After a restart, a
-/// dead load balancer would therefore return. So an address that the object lists as failing (`stored`) stays
-/// so until it is found up.
-fn failing_addresses(
-    state: &Inspector<'_>,
-    key: &FederatedKey,
-    stored: &BTreeSet<String>,
-) -> (BTreeSet<String>, Vec<IpAddr>) {
-    let (control, mut failing, mut unconfirmed) = (state.control, BTreeSet::new(), Vec::new());
-    for (address, probed) in control.probed_addresses(key) {
-        let (text, is_up) = (address.to_string(), probed.health() == Health::Up);
-        let is_unconfirmed = stored.contains(&text) && is_up && probed.tally.up == 0 && probed.vote != Vote::Up;
-        let is_forced = |(id, _)| control.directives().service_effect(id, key).forced_up;
-        if is_unconfirmed && !control.config().find_cluster(&address.cluster).is_some_and(is_forced) {
-            unconfirmed.extend(probed.probes.iter().map(|probe| probe.address));
+/// State of a name according to the record table and the probes of this instance.
+#[derive(Default)]
+struct OwnData {
+    /// Clusters that the name's order permits.
+    clusters: BTreeMap<String, KnownCluster>,
+    /// Clusters and addresses that get the traffic.
+    selected: ClusterParts,
+    ttl: u32,
+    /// Endpoints with probes, as `HOST:PORT`.
+    probed: BTreeSet<String>,
+    /// Those of them that fail.
+    failing: BTreeSet<String>,
+    /// Addresses that only the record table takes for healthy.
+    unconfirmed: Vec<IpAddr>,
+}
+
+impl OwnData {
+    /// Reads the state of `service`, whose stored object lists the endpoints `failing`.
+    fn new(state: &Inspector<'_>, service: &ServiceExplanation, failing: &BTreeSet<String>) -> OwnData {
+        let mut own = OwnData { ttl: service.ttl, ..OwnData::default() };
+        let down = own.read_probes(state, &service.key, failing);
+        let backends = state.control.index().service(&service.key).map(|service| service.backends).unwrap_or_default();
+        let is_weighted = routing(state.control.config()) == ProviderRouting::Route53Weighted;
+        for candidate in service.candidates.iter().filter(|candidate| candidate.role.band != Err(Omission::Unlisted)) {
+            let Some(view) = &candidate.view else { continue };
+            let family = |address: &IpAddr| usize::from(address.is_ipv6());
+            let is_unconfirmed = view.addresses.iter().all(|address| own.unconfirmed.contains(address));
+            let backends = backends.iter().filter(|backend| backend.cluster == candidate.cluster);
+            let part = ClusterPart {
+                addresses: view.addresses.iter().copied().filter(|address| service.families[family(address)]).collect(),
+                hostnames: backends.flat_map(|backend| &backend.hostnames).map(ToString::to_string).collect(),
+                step: if is_unconfirmed { Step::Failing } else { view.step }.number(),
+                group: view.group,
+                weight: is_weighted.then_some(view.weight),
+            };
+            // A directive can override the probes.
+            let is_served = |address: &IpAddr| {
+                view.step <= Step::Reserve && view.addresses.contains(address) && !view.down[family(address)]
+            };
+            let dead = down.iter().filter(|address| !is_served(address)).chain(&own.unconfirmed).copied().collect();
+            own.clusters.insert(candidate.name.clone(), KnownCluster { part, dead, is_drained: candidate.weight == 0 });
         }
-        if is_unconfirmed || !is_up {
-            failing.insert(text);
+        for (v4, _) in [true, false].into_iter().zip(service.families).filter(|(_, exists)| *exists) {
+            for (candidate, addresses) in select(service, v4, &own.unconfirmed) {
+                let known = own.clusters.get(&candidate.name).expect("a selected cluster is listed and has a view");
+                merge::add(&mut own.selected, &candidate.name, &known.part, addresses);
+            }
         }
+        own
     }
-    (failing, unconfirmed)
+
+    /// Records the results of the probes, and returns the addresses whose verdicts are not up.
+    ///
+    /// A process serves an address that it has never reached, because a firewall may block the probes. After a restart, a
+    /// dead load balancer would therefore return. So an address that the object lists as failing (`stored`) stays
+    /// so until it is found up.
+    fn read_probes(&mut self, state: &Inspector<'_>, key: &FederatedKey, stored: &BTreeSet<String>) -> Vec<IpAddr> {
+        let (control, mut down) = (state.control, Vec::new());
+        for (address, probed) in control.probed_addresses(key) {
+            let (text, is_up) = (address.to_string(), probed.health() == Health::Up);
+            let is_unconfirmed = stored.contains(&text) && is_up && probed.tally.up == 0 && probed.vote != Vote::Up;
+            let is_forced = |(id, _)| control.directives().service_effect(id, key).forced_up;
+            let addresses = probed.probes.iter().map(|probe| probe.address);
+            if !is_up {
+                down.extend(addresses);
+            } else if is_unconfirmed && !control.config().find_cluster(&address.cluster).is_some_and(is_forced) {
+                self.unconfirmed.extend(addresses);
+            }
+            if is_unconfirmed || !is_up {
+                self.failing.insert(text.clone());
+            }
+            self.probed.insert(text);
+        }
+        down
+    }
+}
+
+fn routing(config: &Config) -> ProviderRouting {
+    config.publish.as_ref().map(|publish| publish.routing).unwrap_or_default()
 }
 
 /// Cluster with its published addresses of one family.
@@ -169,24 +243,26 @@ fn select<'a>(service: &'a ServiceExplanation, v4: bool, unconfirmed: &[IpAddr])
 }
 
 /// Distributes the addresses of one family to sorted record sets, which are copies of `empty`.
-fn record_sets(empty: &RecordSet, selected: &[Selected<'_>], config: &Config) -> Result<Vec<RecordSet>, Hold> {
-    let weight = |candidate: &CandidateExplanation| candidate.view.as_ref().map_or(0, |view| u32::from(view.weight));
-    let highest = selected.iter().map(|(candidate, _)| weight(candidate)).fold(MAX_WEIGHT, u32::max);
+fn record_sets(empty: &RecordSet, parts: &ClusterParts, v4: bool, config: &Config) -> Result<Vec<RecordSet>, Hold> {
+    let family = |part: &ClusterPart| Vec::from_iter(part.addresses.iter().copied().filter(|ip| ip.is_ipv4() == v4));
+    let selected = config.clusters.iter().filter_map(|cluster| Some((cluster, parts.get(cluster.name.as_str())?)));
+    let selected = Vec::from_iter(selected.filter(|(_, part)| !family(part).is_empty()));
+    let weight = |cluster: &ClusterConfig, part: &ClusterPart| u32::from(part.weight.unwrap_or(cluster.weight));
+    let highest = selected.iter().map(|(cluster, part)| weight(cluster, part)).fold(MAX_WEIGHT, u32::max);
     let mut sets = BTreeMap::<_, BTreeSet<IpAddr>>::new();
-    for (candidate, addresses) in selected {
-        let identity = match config.publish.as_ref().map(|publish| publish.routing).unwrap_or_default() {
+    for (cluster, part) in selected {
+        let identity = match routing(config) {
             ProviderRouting::Plain => (String::new(), None),
             ProviderRouting::Route53Weighted => {
-                let scaled = (weight(candidate) * MAX_WEIGHT).div_ceil(highest);
-                (candidate.name.clone(), Some(("aws/weight", scaled.to_string())))
+                let scaled = (weight(cluster, part) * MAX_WEIGHT).div_ceil(highest);
+                (cluster.name.to_string(), Some(("aws/weight", scaled.to_string())))
             }
             ProviderRouting::Route53Latency => {
-                let cluster = config.cluster(candidate.cluster);
                 let region = aws_region(cluster, config).ok_or_else(|| Hold::NoRegion(cluster.name.clone()))?;
                 (region.to_owned(), Some(("aws/region", region.to_owned())))
             }
         };
-        sets.entry(identity).or_default().extend(addresses);
+        sets.entry(identity).or_default().extend(family(part));
     }
     let to_set = |((set_identifier, property), addresses): ((_, Option<(&str, _)>), BTreeSet<IpAddr>)| RecordSet {
         targets: addresses.iter().take(MAX_RECORDS).map(ToString::to_string).collect(),

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::iter::from_fn;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,14 +15,14 @@ use signpost_core::metrics::Scrape;
 use signpost_core::model::{HostName, Moment};
 use signpost_core::settings::PublishConfig;
 use signpost_core::table::ChangedServices;
-use signpost_kube::{ApiClient, ApiError, Candidate, ErrorReason, KnownVersion, Reflector, Standing, Timing};
+use signpost_kube::{ApiClient, ApiError, Candidate, DataGaps, ErrorReason, KnownVersion, Reflector, Standing, Timing};
 use strum::VariantNames;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::clusters::Knowledge;
+use super::clusters::{CatchUp, Knowledge};
 use super::objects::{Content, DNS_ENDPOINTS, ObjectStore, Objects, StoredObject, object_name};
 use super::records::{self, Desired, Hold};
 use super::{Inputs, all_names, names_of};
@@ -57,17 +58,27 @@ pub async fn run(
     let (connection, status) = (source.observe(api), Arc::<Mutex<Status>>::default());
     let scraped = (status.clone(), source.clone());
     inputs.server.metrics.add_source(move |scrape| lock(&scraped.0).write_metrics(&scraped.1, scrape));
-    let store = ObjectStore::default();
+    let store = ObjectStore::new(&identity);
     let scopes = [(Some(settings.namespace.as_str()), KnownVersion::default())];
     let reflector = Reflector::new(&connection, &store, DNS_ENDPOINTS, &[], scopes, timing.page_size);
     let (is_eligible, mut eligibility) = watch::channel(false);
-    let writer =
-        Writer { inputs, settings: &settings, api: &connection.api, store: &store, source: &source, status: &status };
+    let writer = Writer {
+        inputs,
+        settings: &settings,
+        api: &connection.api,
+        store: &store,
+        source: &source,
+        status: &status,
+        catch_up: Arc::default(),
+        gaps: watch::Sender::default(),
+    };
     // An instance that must not write leaves the Lease to another one.
     let elect = async {
         while stop.run_until_cancelled(eligibility.wait_for(|is_eligible| *is_eligible)).await.is_some() {
             let (namespace, resign) = (settings.namespace.as_str(), stop.child_token());
-            let candidate = Candidate { client: client.kube.clone(), namespace, lease: LEASE, identity: &identity };
+            let gaps = Some(writer.gaps.subscribe());
+            let candidate =
+                Candidate { client: client.kube.clone(), namespace, lease: LEASE, identity: &identity, gaps };
             tokio::join!(candidate.run(resign.clone(), |standing| writer.set_standing(standing)), async {
                 resign.run_until_cancelled(eligibility.wait_for(|is_eligible| !*is_eligible)).await;
                 resign.cancel();
@@ -104,8 +115,8 @@ enum Wait {
     Recheck,
 }
 
-fn lock(status: &Mutex<Status>) -> MutexGuard<'_, Status> {
-    status.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Status {
@@ -148,6 +159,8 @@ struct Writer<'a> {
     /// Counters of the errors of requests.
     source: &'a SourceStatus,
     status: &'a Mutex<Status>,
+    catch_up: Arc<Mutex<CatchUp>>,
+    gaps: watch::Sender<DataGaps>,
 }
 
 /// Name with its stored and its desired state.
@@ -226,8 +239,11 @@ impl Writer<'_> {
             |objects: &Objects| Vec::from_iter(names.into_iter().map(|name| (objects.get(&name).cloned(), name)));
         let stored = self.store.objects().as_ref().map(with_objects).map_err(|error| format!("DNSEndpoints: {error}"));
         let (problem, reader) = (stored.as_ref().err().cloned(), self.inputs.reader.clone());
+        let (catch_up, other_write) = (self.catch_up.clone(), *self.store.other_write());
         let inspected = self.inputs.server.reports.inspector.inspect(move |state| {
-            let (knowledge, empty) = (Knowledge::new(state), Content::default());
+            let (mut knowledge, empty) = (Knowledge::new(state), Content::default());
+            knowledge.unsynced.extend(lock(&catch_up).outdated_clusters(state, other_write));
+            knowledge.complete_until = knowledge.complete_until.filter(|_| knowledge.unsynced.is_empty());
             let compare = |(stored, name): (Option<Arc<StoredObject>>, String)| {
                 // Objects of zones that the configuration does not have are left alone, like those of others.
                 let is_in_zone =
@@ -237,9 +253,11 @@ impl Writer<'_> {
                 let desired = records::desired(state, &reader, &knowledge, &name, content);
                 Comparison { name, stored, desired, now: state.now, complete_until: knowledge.complete_until }
             };
-            (Vec::from_iter(stored.into_iter().flatten().map(compare)), knowledge.pauses)
+            (Vec::from_iter(stored.into_iter().flatten().map(compare)), knowledge.pauses, knowledge.gaps)
         });
-        let (comparisons, mut pauses) = inspected.await.unwrap_or((Vec::new(), vec!["stopping".to_owned()]));
+        let (comparisons, mut pauses, gaps) =
+            inspected.await.unwrap_or((Vec::new(), vec!["stopping".to_owned()], DataGaps::default()));
+        self.gaps.send_replace(gaps);
         pauses.extend(problem);
         let mut status = lock(self.status);
         match (status.pauses.is_empty(), pauses.is_empty()) {
@@ -256,6 +274,7 @@ impl Writer<'_> {
     }
 
     fn set_standing(&self, standing: Standing) {
+        self.store.is_leader.store(standing.leader_until.is_some(), Relaxed);
         let before = std::mem::replace(&mut lock(self.status).standing, standing.clone());
         if let (None, Some(error)) = (before.error, standing.error) {
             warn!(lease = LEASE, namespace = %self.settings.namespace, error, "cannot read or write the Lease, retrying");
@@ -292,7 +311,7 @@ impl Writer<'_> {
         if let Some(Wait::Held(hold)) =
             wait.as_ref().filter(|_| wait != before && wait != Some(Wait::Held(Hold::Resolving)))
         {
-            warn!(name, reason = hold.to_string(), "name is not written");
+            warn!(name, reason = hold.to_string(), "name is held");
         }
         let has_failed = matches!(wait, Some(Wait::Failed(_)));
         let waiting = &mut lock(self.status).waiting;
@@ -314,19 +333,18 @@ impl Writer<'_> {
         match (desired, stored) {
             (Desired::Held(hold), _) => return Ok(Some(Wait::Held(hold))),
             (Desired::Present { .. }, _) if is_foreign => return Ok(Some(Wait::Held(Hold::Foreign))),
-            (Desired::Present { content, awaits_verdict }, Some(stored))
+            (Desired::Present { content, awaits_verdict, hold }, Some(stored))
                 if stored.content.as_ref() == Some(&content) =>
             {
-                return Ok(awaits_verdict.then_some(Wait::Recheck));
+                return Ok(hold.map(Wait::Held).or(awaits_verdict.then_some(Wait::Recheck)));
             }
             (Desired::Present { content, .. }, Some(stored)) => {
-                let mut patch = content.to_object(&name, namespace);
-                patch["metadata"]["resourceVersion"] = stored.resource_version.as_str().into();
+                let patch = self.store.mark(content.to_object(&name, namespace), Some(&stored));
                 self.api.patch(collection, &object_name(&name), &patch).await?;
                 debug!(name, "DNSEndpoint changed");
             }
             (Desired::Present { content, .. }, None) => {
-                self.api.create(collection, &content.to_object(&name, namespace)).await?;
+                self.api.create(collection, &self.store.mark(content.to_object(&name, namespace), None)).await?;
                 debug!(name, "DNSEndpoint created");
             }
             (Desired::Absent, Some(stored)) if !is_foreign => {

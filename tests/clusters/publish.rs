@@ -1,6 +1,7 @@
 //! `signpost publish` with real API servers, ExternalDNS, and BIND as the provider.
 
 mod provider;
+mod takeover;
 
 use std::process::Command;
 use std::time::Duration;
@@ -10,8 +11,9 @@ use signpost_testkit::signpost::{http_get, metric, program};
 use signpost_testkit::{assert_holds, check_equal, free_port, loopback, wait_for};
 
 pub use self::provider::{CRD_URL, documented_commands, install_crd, start_publish};
-use self::provider::{DEADLINE, Instance, Provider, SHOP};
+use self::provider::{DEADLINE, Instance, Provider, SHOP, slice};
 
+const DUAL: &str = "dual.shop.fed.example.com";
 const BOTH: &[&str] = &["104.16.1.1", "104.16.2.1"];
 const BERLIN: &[&str] = &["104.16.1.1"];
 const OREGON: &[&str] = &["104.16.2.1"];
@@ -28,16 +30,18 @@ fn changes_reach_the_provider_and_failures_of_the_writer_lose_no_name() {
     provider.wait_for_shop(BOTH);
     provider.wait_for_answer("example.com", "A", BOTH);
     provider.wait_for_answer("any.apps.example.com", "A", BOTH);
-    provider.wait_for_answer("dual.shop.fed.example.com", "AAAA", &["2606:4700::1", "2606:4700::2"]);
+    provider.wait_for_answer(DUAL, "AAAA", &["2606:4700::1", "2606:4700::2"]);
     provider.wait_for_answer("local.shop.fed.example.com", "A", &["104.16.2.3"]);
     let objects = provider.object_uids();
-    diagnose_reports_a_name_without_an_owner(&provider, &first);
+    let report = wait_for("equal names", DEADLINE, || first.run(&["diagnose"]));
+    assert!(report.contains("passed  zone fed.example.com.: compared 3 names"), "{report}");
+    assert!(["  listener", "  location", "name servers"].iter().all(|word| !report.contains(word)), "{report}");
 
     provider.direct(&first, "drain");
     provider.wait_for_shop(OREGON);
     provider.wait_for_answer("example.com", "A", OREGON);
     provider.wait_for_answer("any.apps.example.com", "A", OREGON);
-    provider.wait_for_answer("dual.shop.fed.example.com", "AAAA", &["2606:4700::2"]);
+    provider.wait_for_answer(DUAL, "AAAA", &["2606:4700::2"]);
     first.run(&["reload"]).expect("the configuration is valid");
     first.stop();
     let second = provider.start_instance(2);
@@ -58,24 +62,40 @@ fn changes_reach_the_provider_and_failures_of_the_writer_lose_no_name() {
 
     let fourth = lose_all_clusters_and_start_without_one(&provider, &third);
     assert_eq!(provider.object_uids(), objects);
-    provider.clusters[1].kubectl(&["-n", "shop", "delete", "service", "local"]);
+    drop(third);
+    a_standby_with_old_data_writes_none_of_it(&provider, fourth);
+}
+
+/// A standby loses oregon, which then changes. The standby takes over, and later meets an instance that has all clusters.
+fn a_standby_with_old_data_writes_none_of_it(provider: &Provider, leader: Instance<'_>) {
+    let [berlin, oregon] = &provider.clusters;
+    let standby = provider.start_instance(5);
+    wait_for("the standby", DEADLINE, || check_equal(standby.get("/readyz")?.trim(), "ok"));
+    standby.tunnels[1].proxy.pause();
+    oregon.kubectl(&["-n", "shop", "delete", "service", "local"]);
     wait_for("the end of the name", DEADLINE, || {
         check_equal(provider.dig().query("local.shop.fed.example.com", "A")?.status.as_str(), "NXDOMAIN")
     });
     provider.wait_for_shop(BOTH);
-    assert_eq!(fourth.metric("signpost_publish_writes_total"), Ok(1));
-}
+    assert_eq!(leader.metric("signpost_publish_writes_total"), Ok(1));
 
-fn diagnose_reports_a_name_without_an_owner(provider: &Provider, instance: &Instance<'_>) {
-    provider.wait_for_answer("old.example.com", "A", &["192.0.2.9"]);
-    let report = instance.run(&["diagnose"]).expect_err("a name differs");
-    let problems = Vec::from_iter(report.lines().filter(|line| line.starts_with("FAILED")));
-    let expected = "FAILED  zone example.com.: old.example.com has the A records {\"192.0.2.9\"} at 127.0.0.1:53 instead of \
-                    {\"104.16.1.1\", \"104.16.2.1\"}: ExternalDNS does not own it without the TXT record \
-                    _own-a.old.example.com; delete the old records";
-    assert_eq!(problems, [expected], "{report}");
-    assert!(report.contains("passed  zone fed.example.com.: compared 3 of 3 names"), "{report}");
-    assert!(["  listener", "  location", "name servers"].iter().all(|word| !report.contains(word)), "{report}");
+    oregon.apply(&slice("web", false));
+    oregon.set_ingress("shop", "dual", &["104.16.2.4", "2606:4700::2"]);
+    provider.wait_for_shop(BERLIN);
+    provider.wait_for_answer(DUAL, "A", &["104.16.1.2", "104.16.2.4"]);
+    let before = provider.objects();
+    leader.stop();
+    standby.assert_leads_without_writes();
+    berlin.set_ingress("shop", "dual", &["104.16.1.4", "2606:4700::1"]);
+    provider.wait_for_answer(DUAL, "A", &["104.16.1.4", "104.16.2.4"]);
+    assert_eq!(provider.objects(), before.replace("104.16.1.2", "104.16.1.4"));
+
+    oregon.apply(&slice("web", true));
+    let complete = provider.start_instance(6);
+    complete.wait_for_metric("signpost_publish_leader", 1);
+    provider.wait_for_shop(BOTH);
+    assert_eq!(standby.metric("signpost_publish_leader"), Ok(0));
+    assert_eq!(standby.metric("signpost_publish_writes_total"), Ok(1));
 }
 
 /// Cuts the writer off from all clusters, and starts an instance that cannot reach oregon. Both cases take a minute.
@@ -89,7 +109,7 @@ fn lose_all_clusters_and_start_without_one<'p>(provider: &'p Provider, writer: &
     next.wait_for_metric("signpost_publish_leader", 1);
     assert!(writer.get("/readyz").is_ok_and(|reasons| reasons.contains("API servers")), "{:?}", writer.get("/readyz"));
     assert_eq!(writer.metric("signpost_publish_writes_total"), writes);
-    next.wait_for_metric("signpost_publish_names_held{reason=\"unsynced\"}", 6);
+    next.wait_for_metric("signpost_publish_names_held{reason=\"unsynced\"}", 5);
     provider.wait_for_answer(SHOP, "A", BOTH);
     provider.wait_for_answer("local.shop.fed.example.com", "A", &["104.16.2.3"]);
     next.tunnels[1].proxy.resume();

@@ -138,9 +138,14 @@ const ENTRIES: &[Entry] = &[
     },
     Entry { command: "signpost publish --dry-run", file: "tests/clusters/setup.rs", evidence: PUBLISHING },
     Entry {
-        command: "external-dns --source=crd --namespace=signpost --label-filter=signpost.dev/published=true --policy=sync --events \\\n  --txt-owner-id=signpost '--txt-prefix=_own-%{record_type}.' --txt-wildcard-replacement=_wildcard \\\n  --domain-filter=example.com --provider=aws",
+        command: "external-dns --source=crd --namespace=signpost --label-filter=signpost.dev/published=true --policy=sync --events \\\n  --txt-owner-id=signpost '--txt-prefix=_own-%{record_type}.' --txt-wildcard-replacement=_wildcard \\\n  --kube-api-qps=1000 --kube-api-burst=1000 --domain-filter=example.com --provider=aws",
         file: "tests/clusters/publish/provider.rs",
         evidence: &["documented_commands(\"Run ExternalDNS\")"],
+    },
+    Entry {
+        command: "signpost diagnose | grep -E '^ +(update |send|;)' | tee takeover.txt",
+        file: "tests/clusters/publish/takeover.rs",
+        evidence: &["documented_commands(\"Take over existing names\")"],
     },
     Entry {
         command: "helm --kube-context hub install signpost-publish config/helm/signpost --namespace signpost --create-namespace --values config/helm/publish.yaml",

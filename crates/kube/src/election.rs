@@ -3,6 +3,8 @@
 //! All times are local and monotonic, so that wrong clocks cannot create two leaders. A candidate waits until the
 //! Lease has not changed for [`LEASE_DURATION`]. The leader stops [`LEADER_DURATION`] after it sent its last
 //! successful renewal, which is earlier.
+//!
+//! A leader that lacks data says so in the Lease. A candidate that lacks less asks for the Lease, and gets it from the leader.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -13,6 +15,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::Client;
 use kube::api::{Api, PostParams};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -27,6 +30,10 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for one attempt: a read and a write of the Lease.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Annotation of the Lease with [`DataGaps::certain`] of its holder, unless that is 0.
+const GAPS_ANNOTATION: &str = "signpost.dev/gaps";
+/// Annotation of the Lease with the name of a candidate that has fewer gaps than the holder.
+const SUCCESSOR_ANNOTATION: &str = "signpost.dev/successor";
 
 /// Instance that takes part in an election.
 pub struct Candidate<'a> {
@@ -36,6 +43,18 @@ pub struct Candidate<'a> {
     pub lease: &'a str,
     /// Name of the instance, such as that of its pod.
     pub identity: &'a str,
+    /// `None`: all instances are equally suitable.
+    pub gaps: Option<watch::Receiver<DataGaps>>,
+}
+
+/// Numbers of the sources that an instance cannot read. Instances notice the failure of a source at different times. With
+/// two numbers, a source that fails for all of them does not move the Lease.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DataGaps {
+    /// Sources that have failed for a long time. This number counts for the leader.
+    pub certain: usize,
+    /// The same sources, and those that may have failed. This number counts for other candidates.
+    pub possible: usize,
 }
 
 /// Result of one attempt to acquire or renew the Lease.
@@ -57,6 +76,7 @@ struct Election {
     /// Last version of the Lease that was read while another instance held it; `None` if no other holder is known.
     other: Option<ObservedLease>,
     leader_until: Option<Instant>,
+    gaps: DataGaps,
 }
 
 /// Version of another instance's Lease, with the local times of its reads. The timestamps in a Lease come from another
@@ -92,7 +112,12 @@ impl Election {
     /// identity, which could still be running.
     fn new(identity: &str) -> Election {
         let suffix = RandomState::new().hash_one(identity);
-        Election { own_name: format!("{identity}_{suffix:016x}"), other: None, leader_until: None }
+        Election {
+            own_name: format!("{identity}_{suffix:016x}"),
+            other: None,
+            leader_until: None,
+            gaps: DataGaps::default(),
+        }
     }
 
     /// Updates the election state from the Lease that was just read (`None`: it does not exist). Returns whether this
@@ -102,7 +127,7 @@ impl Election {
             // Somebody deleted the Lease. Its holder does not know that yet.
             return self.is_free(now);
         };
-        let holder = lease.spec.as_ref().and_then(|spec| spec.holder_identity.as_deref()).unwrap_or_default();
+        let holder = holder(lease);
         if holder == self.own_name {
             return true;
         }
@@ -138,6 +163,8 @@ impl Election {
             metadata: ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() },
             spec: None,
         });
+        annotate(&mut lease, GAPS_ANNOTATION, (self.gaps.certain > 0).then(|| self.gaps.certain.to_string()));
+        annotate(&mut lease, SUCCESSOR_ANNOTATION, None);
         let old = lease.spec.unwrap_or_default();
         let is_renewal = old.holder_identity.as_deref() == Some(&self.own_name);
         lease.spec = Some(LeaseSpec {
@@ -150,17 +177,51 @@ impl Election {
         });
         lease
     }
+
+    /// Returns the Lease of another instance with the request to hand it over, if this instance has fewer gaps. A request is
+    /// never repeated, because each write makes the holder look alive.
+    fn request(&self, mut lease: Lease) -> Option<Lease> {
+        let gaps: usize = annotation(&lease, GAPS_ANNOTATION)?.parse().ok()?;
+        let is_due = self.gaps.possible < gaps && annotation(&lease, SUCCESSOR_ANNOTATION).is_none();
+        annotate(&mut lease, SUCCESSOR_ANNOTATION, Some(self.own_name.clone()));
+        is_due.then_some(lease)
+    }
+
+    /// Returns the Lease with its next holder, if this instance holds it, still has gaps, and was asked for it.
+    fn hand_over(&self, lease: &Lease, time: Timestamp) -> Option<Lease> {
+        let own_name = annotation(lease, SUCCESSOR_ANNOTATION)?.to_owned();
+        let successor = Election { own_name, other: None, leader_until: None, gaps: DataGaps::default() };
+        (holder(lease) == self.own_name && self.gaps.certain > 0)
+            .then(|| successor.claim("", Some(lease.clone()), time))
+    }
+}
+
+fn holder(lease: &Lease) -> &str {
+    lease.spec.as_ref().and_then(|spec| spec.holder_identity.as_deref()).unwrap_or_default()
+}
+
+fn annotation<'a>(lease: &'a Lease, key: &str) -> Option<&'a str> {
+    lease.metadata.annotations.as_ref()?.get(key).map(String::as_str)
+}
+
+fn annotate(lease: &mut Lease, key: &str, value: Option<String>) {
+    let annotations = lease.metadata.annotations.get_or_insert_default();
+    match value {
+        Some(value) => annotations.insert(key.to_owned(), value),
+        None => annotations.remove(key),
+    };
 }
 
 impl Candidate<'_> {
     /// Takes part in the election until `stop`, then releases the Lease. `report` gets the result of each attempt.
     pub async fn run(self, stop: CancellationToken, mut report: impl FnMut(Standing)) {
-        let Candidate { client, namespace, lease: name, identity } = self;
+        let Candidate { client, namespace, lease: name, identity, gaps } = self;
         let leases: Api<Lease> = Api::namespaced(client.clone(), namespace);
         let mut election = Election::new(identity);
         let mut was_leader = false;
         let mut last_contact = Instant::now();
         while !stop.is_cancelled() {
+            election.gaps = gaps.as_ref().map(|gaps| *gaps.borrow()).unwrap_or_default();
             let attempt = timeout(ATTEMPT_TIMEOUT, try_lead(&client, &leases, name, &mut election));
             let error = attempt.await.unwrap_or_else(|_| Err(format!("no response within {ATTEMPT_TIMEOUT:?}"))).err();
             let is_reconnected = error.is_none() && last_contact.elapsed() > LEADER_DURATION;
@@ -179,8 +240,8 @@ impl Candidate<'_> {
                 (Some(error), _) => tracing::debug!(error, "cannot read or write the Lease"),
                 (None, _) => {}
             }
-            was_leader = is_leader;
-            let pause = if error.is_none() { RENEW_INTERVAL } else { RETRY_INTERVAL };
+            let has_resigned = std::mem::replace(&mut was_leader, is_leader) && !is_leader;
+            let pause = if error.is_some() || has_resigned { RETRY_INTERVAL } else { RENEW_INTERVAL };
             stop.run_until_cancelled(sleep(pause)).await;
         }
         report(Standing::default());
@@ -194,7 +255,16 @@ impl Candidate<'_> {
 async fn try_lead(client: &Client, leases: &Api<Lease>, name: &str, election: &mut Election) -> Result<(), String> {
     let lease = leases.get_opt(name).await.map_err(|error| root_cause(&error))?;
     if !election.observe(Instant::now(), lease.as_ref()) {
-        return Ok(());
+        let Some(request) = lease.and_then(|lease| election.request(lease)) else { return Ok(()) };
+        return replace(leases, name, &request).await;
+    }
+    if let Some(next) = lease.as_ref().and_then(|lease| election.hand_over(lease, Timestamp::now())) {
+        // This instance must stop before the other one starts, so the write waits for the next attempt.
+        if election.leader_until.take().is_some() {
+            tracing::info!(successor = holder(&next), "handing the Lease to an instance with more complete data");
+            return Ok(());
+        }
+        return replace(leases, name, &next).await;
     }
     let is_new = lease.is_none();
     let claim = election.claim(name, lease, Timestamp::now());
@@ -216,6 +286,14 @@ async fn try_lead(client: &Client, leases: &Api<Lease>, name: &str, election: &m
         Err(error) => return Err(root_cause(&error)),
     }
     Ok(())
+}
+
+/// Writes the Lease. A conflict is no error, because the next attempt reads it again.
+async fn replace(leases: &Api<Lease>, name: &str, lease: &Lease) -> Result<(), String> {
+    match leases.replace(name, &PostParams::default(), lease).await {
+        Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+        result => result.map(drop).map_err(|error| root_cause(&error)),
+    }
 }
 
 async fn create_namespace(client: &Client, name: &str) -> kube::Result<()> {
@@ -299,6 +377,20 @@ mod tests {
     fn a_process_does_not_take_over_from_its_predecessor_with_the_same_identity() {
         let (old, mut new) = (Election::new("a"), Election::new("a"));
         assert!(!new.observe(Instant::now(), Some(&lease(&old.own_name, 1))));
+    }
+
+    #[test]
+    fn the_lease_moves_only_to_an_instance_with_fewer_gaps() {
+        let with_gaps = |certain, possible| Election { gaps: DataGaps { certain, possible }, ..Election::new("a") };
+        let (mut leader, better, time) = (with_gaps(1, 1), with_gaps(0, 0), Timestamp::UNIX_EPOCH);
+        let held = leader.claim("l", None, time);
+        assert_eq!((leader.hand_over(&held, time), with_gaps(0, 1).request(held.clone())), (None, None));
+        let requested = better.request(held).unwrap();
+        assert_eq!((better.request(requested.clone()), with_gaps(1, 1).hand_over(&requested, time)), (None, None));
+        assert_eq!(holder(&leader.hand_over(&requested, time).unwrap()), better.own_name);
+        leader.gaps = DataGaps::default();
+        assert_eq!(leader.hand_over(&requested, time), None);
+        assert!(leader.claim("l", Some(requested), time).metadata.annotations.unwrap().is_empty());
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub use self::backoff::BackoffConfig;
 pub use self::body::ResponseBody;
 pub use self::client::{ApiClient, BuiltRequest};
 pub use self::collection::{Collection, collection_path};
-pub use self::election::{Candidate, ObservedLease, Standing};
+pub use self::election::{Candidate, DataGaps, ObservedLease, Standing};
 pub use self::encoding::{ACCEPT_JSON, ACCEPT_PROTOBUF, EncodedObject, ObjectName};
 pub use self::error::{ApiError, ErrorReason, StatusError};
 pub use self::expiry::Expiry;

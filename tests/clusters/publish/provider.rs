@@ -21,8 +21,8 @@ pub const DEADLINE: Duration = Duration::from_secs(120);
 pub const SHOP: &str = "web.shop.fed.example.com";
 pub const CRD_URL: &str = "https://raw.githubusercontent.com/kubernetes-sigs/external-dns/v0.24.0/config/crd/standard/dnsendpoints.externaldns.k8s.io.yaml";
 
-const ZONE: &str = "$TTL 60\n@ SOA ns host 1 3600 600 86400 5\n@ NS ns\nns A 127.0.0.1\nold A 192.0.2.9\n";
-const BIND_FLAGS: &str = "--provider=rfc2136 --rfc2136-host=127.0.0.1 --rfc2136-port=53 --rfc2136-zone=example.com --rfc2136-insecure --rfc2136-axfr";
+const ZONE: &str = "$TTL 60\n@ SOA ns host 1 3600 600 86400 5\n@ NS ns\nns A 127.0.0.1\n";
+pub const BIND_FLAGS: &str = "--provider=rfc2136 --rfc2136-host=127.0.0.1 --rfc2136-port=53 --rfc2136-zone=example.com --rfc2136-insecure --rfc2136-axfr";
 /// Permissions that docs/providers.md names for ExternalDNS.
 const EXTERNAL_DNS_ROLE: &str = "
 apiVersion: rbac.authorization.k8s.io/v1
@@ -59,11 +59,20 @@ pub fn start_publish(directory: &Path, namespace: Option<&NetworkNamespace>) -> 
     Process::start(ProcessOptions { name: "publish", program: Path::new(program()), arguments, directory, namespace })
 }
 
-/// Returns a Service in the namespace shop. It has no selector, and is therefore always ready.
+/// Returns a Service in the namespace shop.
 pub fn service(name: &str, annotations: &str) -> String {
     format!(
         "---\napiVersion: v1\nkind: Service\nmetadata: {{name: {name}, namespace: shop, annotations: {{{annotations}}}}}\n\
          spec: {{type: LoadBalancer, allocateLoadBalancerNodePorts: false, ports: [{{name: http, port: 8080}}]}}\n"
+    )
+}
+
+/// Returns the EndpointSlice of a Service with one pod.
+pub fn slice(service: &str, is_ready: bool) -> String {
+    format!(
+        "---\napiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\naddressType: IPv4\n\
+         metadata: {{name: {service}, namespace: shop, labels: {{kubernetes.io/service-name: {service}}}}}\n\
+         ports: [{{name: http, port: 8080}}]\nendpoints: [{{addresses: [10.1.0.1], conditions: {{ready: {is_ready}}}}}]\n"
     )
 }
 
@@ -90,7 +99,7 @@ impl Provider {
         });
         let (namespace, directory) = (NetworkNamespace::new(), tempfile::tempdir().expect("a temporary directory"));
         for (number, cluster) in [(1, &berlin), (2, &oregon)] {
-            let web = service("web", "signpost.dev/hostname: 'example.com,*.apps.example.com,old.example.com'");
+            let web = service("web", "signpost.dev/hostname: 'example.com,*.apps.example.com'") + &slice("web", true);
             let dual = service("dual", "signpost.dev/probe: none");
             cluster.apply(&format!("apiVersion: v1\nkind: Namespace\nmetadata: {{name: shop}}\n{web}{dual}"));
             cluster.set_ingress("shop", "web", &[&format!("104.16.{number}.1")]);
@@ -167,6 +176,12 @@ impl Provider {
 
     pub fn wait_for_shop(&self, addresses: &[&str]) {
         self.wait_for_answer(SHOP, "A", addresses);
+    }
+
+    /// Returns the names of all objects, and the addresses in them.
+    pub fn objects(&self) -> String {
+        let fields = "jsonpath={range .items[*]}{.metadata.name}={.spec.endpoints[*].targets[*]};{end}";
+        self.hub.kubectl(&["-n", "signpost", "get", "dnsendpoints", "-o", fields])
     }
 
     /// Returns a text that changes if any object is deleted, even if it is created again.

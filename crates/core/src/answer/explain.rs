@@ -45,6 +45,8 @@ pub struct CandidateView {
     pub band: Band,
     /// Step of the better address family on the ladder.
     pub step: Step,
+    /// Position in the name's `order` and priorities. Lower groups get the traffic first.
+    pub group: u16,
     /// True if `weight` is a share of the group's answers.
     pub has_share: bool,
     /// Weight among the equally preferred candidates, after load has reduced it.
@@ -158,6 +160,7 @@ pub fn explain_service(
             view: visible.ok().map(|visible| CandidateView {
                 band: visible.state.band,
                 step: visible.state.rank().step(),
+                group: visible.group,
                 has_share: visible.has_share,
                 weight: visible.weight,
                 addresses: entry.ip_addresses(visible.addresses).collect(),

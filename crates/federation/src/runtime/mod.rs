@@ -165,7 +165,7 @@ impl Runtime {
                 }
                 controller.set_leader_until(leader_until);
             };
-            Candidate { client, namespace, lease: votes::LEASE, identity }.run(stop, report).await;
+            Candidate { client, namespace, lease: votes::LEASE, identity, gaps: None }.run(stop, report).await;
         });
         let (settings, controller, stop, client) =
             (Arc::clone(&self.settings), Arc::clone(&self.controller), self.stop_services.clone(), federation.clone());
