@@ -112,6 +112,8 @@ pub struct StoredObject {
     pub resource_version: String,
     /// `None`: Signpost did not write the object.
     pub content: Option<Content>,
+    /// `metadata.generation`, if `status.observedGeneration` differs from it.
+    pub unobserved_generation: Option<u64>,
     /// Value of [`WRITE_ANNOTATION`].
     write: String,
 }
@@ -131,7 +133,12 @@ impl StoredObject {
         let name = text(&metadata["name"]);
         let name = name.strip_suffix(WILDCARD_SUFFIX).map_or(name.clone(), |parent| format!("*.{parent}"));
         let (uid, resource_version) = (text(&metadata["uid"]), text(&metadata["resourceVersion"]));
-        Ok((name, StoredObject { uid, resource_version, content, write: annotation(WRITE_ANNOTATION) }))
+        let observed = object["status"]["observedGeneration"].as_u64();
+        let unobserved_generation = metadata["generation"].as_u64().filter(|generation| Some(*generation) != observed);
+        Ok((
+            name,
+            StoredObject { uid, resource_version, content, unobserved_generation, write: annotation(WRITE_ANNOTATION) },
+        ))
     }
 }
 

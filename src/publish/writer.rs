@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
+use serde_json::json;
 use signpost_core::metrics::Scrape;
 use signpost_core::model::{HostName, Moment};
 use signpost_core::settings::PublishConfig;
@@ -23,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::clusters::{CatchUp, Knowledge};
-use super::objects::{Content, DNS_ENDPOINTS, ObjectStore, Objects, StoredObject, object_name};
+use super::objects::{Content, DNS_ENDPOINTS, ObjectStore, Objects, StoredObject, describe_error, object_name};
 use super::records::{self, Desired, Hold};
 use super::{Inputs, all_names, names_of};
 use crate::source::access;
@@ -102,6 +103,8 @@ struct Status {
     /// Number of Signpost's objects in the API server.
     objects: usize,
     writes: u64,
+    /// True if the last write of an object's status has failed.
+    has_status_error: bool,
 }
 
 /// Reason why a name is tried again although nothing has changed.
@@ -322,6 +325,24 @@ impl Writer<'_> {
         has_failed
     }
 
+    /// Sets `status.observedGeneration` of an object that is up to date.
+    ///
+    /// ExternalDNS waits 5 s after a change, then sets this field in one object after the other, and only then tells the
+    /// provider. Parallel writes during its wait save that time. A failure only costs the time, so it is not repeated.
+    async fn write_status(&self, name: &str, stored: &StoredObject) {
+        let Some(generation) = stored.unobserved_generation else { return };
+        let patch = json!({"metadata": {"resourceVersion": stored.resource_version}, "status": {"observedGeneration": generation}});
+        let collection = DNS_ENDPOINTS.in_namespace(self.settings.namespace.as_str());
+        let result = self.api.patch(collection, &format!("{}/status", object_name(name)), &patch).await;
+        let error = result.err().filter(|error| !matches!(error.code(), Some(404 | 409)));
+        let had_error = std::mem::replace(&mut lock(self.status).has_status_error, error.is_some());
+        let Some(error) = error else { return };
+        self.source.count_error(error.reason());
+        if !had_error {
+            warn!(name, error = describe_error(&error), "cannot write the status, many names fail over more slowly");
+        }
+    }
+
     /// Creates, changes or deletes the object of a name. `before` and the result are the reasons why it waits.
     async fn send(&self, comparison: Comparison, before: Option<&Wait>) -> Result<Option<Wait>, ApiError> {
         let Comparison { name, stored, desired, now, complete_until } = comparison;
@@ -336,6 +357,7 @@ impl Writer<'_> {
             (Desired::Present { content, awaits_verdict, hold }, Some(stored))
                 if stored.content.as_ref() == Some(&content) =>
             {
+                self.write_status(&name, &stored).await;
                 return Ok(hold.map(Wait::Held).or(awaits_verdict.then_some(Wait::Recheck)));
             }
             (Desired::Present { content, .. }, Some(stored)) => {

@@ -33,6 +33,7 @@ fn changes_reach_the_provider_and_failures_of_the_writer_lose_no_name() {
     provider.wait_for_answer(DUAL, "AAAA", &["2606:4700::1", "2606:4700::2"]);
     provider.wait_for_answer("local.shop.fed.example.com", "A", &["104.16.2.3"]);
     let objects = provider.object_uids();
+    assert_eq!(first.metric("signpost_publish_errors_total{reason=\"forbidden\"}"), Ok(0));
     let report = wait_for("equal names", DEADLINE, || first.run(&["diagnose"]));
     assert!(report.contains("passed  zone fed.example.com.: compared 3 names"), "{report}");
     assert!(["  listener", "  location", "name servers"].iter().all(|word| !report.contains(word)), "{report}");
@@ -178,6 +179,9 @@ fn invalid_input_causes_an_error_and_a_metric_and_no_change() {
     }
     assert_holds("no write", Duration::from_secs(2), || check_equal(value("signpost_publish_writes_total")?, 1.0));
     assert_eq!(list("{.items[*].metadata.name}"), "foreign.example.com www.example.com www.example.net");
+
+    // Signpost writes the status of its objects, which would delay ExternalDNS.
+    wait_for("the status", DEADLINE, || check_equal(list("{.items[*].status.observedGeneration}").as_str(), "1"));
 
     // An own object that somebody changes is repaired.
     hub.kubectl(&[

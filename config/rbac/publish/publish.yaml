@@ -25,6 +25,10 @@ rules:
   - apiGroups: [externaldns.k8s.io]
     resources: [dnsendpoints]
     verbs: [list, watch, create, patch, delete]
+  # ExternalDNS would write the status more slowly, before it tells the provider.
+  - apiGroups: [externaldns.k8s.io]
+    resources: [dnsendpoints/status]
+    verbs: [patch]
   # The Lease elects the writer. RBAC cannot limit a creation to one name.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

@@ -264,7 +264,7 @@ fn manual_a_dead_address_leaves_300_names_within_10_seconds() {
     let documented = documented_commands("Run ExternalDNS").remove(0);
     let measure = |command: &str| {
         let oregon = site.start_load_balancer(OREGON);
-        let _publish = start_publish(site.sandbox.directory.path(), Some(&site.sandbox.namespace));
+        let publish = start_publish(site.sandbox.directory.path(), Some(&site.sandbox.namespace));
         let preparing = site.start_external_dns("preparing", &documented);
         site.wait_for_report(&format!("compared {} names", NAMES + 3));
         site.wait_for_names_with_oregon(NAMES);
@@ -277,14 +277,19 @@ fn manual_a_dead_address_leaves_300_names_within_10_seconds() {
         wait_for_log("already up to date");
         // A pending run of ExternalDNS would shorten the time.
         thread::sleep(Duration::from_secs(8));
+        site.sandbox.write("publish.log", "");
         let start = Instant::now();
         drop(oregon);
+        wait_for("the verdict", DEADLINE, || check_equal(publish.log().contains("oregon stops serving"), true));
+        let verdict = start.elapsed();
         // Zone transfers take CPU time from the measured programs, so they start late.
         wait_for_log("Removing RR");
         let first = start.elapsed();
         site.wait_for_names_with_oregon(0);
-        println!("first name after {first:.1?}, last one after {:.1?}: {command}", start.elapsed());
-        start.elapsed()
+        let last = start.elapsed();
+        println!("logged after {verdict:.1?}, first name after {first:.1?}, last one after {last:.1?}: {command}");
+        publish.terminate(DEADLINE);
+        last
     };
     let mut times = [(); 3].map(|()| measure(&documented));
     measure(&Vec::from_iter(documented.split(' ').filter(|flag| !flag.starts_with("--kube-api-"))).join(" "));
