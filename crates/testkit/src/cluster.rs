@@ -2,6 +2,7 @@
 //! simulates nodes and Pods.
 
 mod credentials;
+mod kubelet;
 mod manifests;
 mod programs;
 
@@ -22,6 +23,7 @@ use tempfile::TempDir;
 
 pub use self::credentials::User;
 use self::credentials::{kubeconfig_path, token, write_credentials, write_kubeconfig};
+pub use self::kubelet::{Kubelet, PodProcess};
 pub use self::manifests::workload;
 use self::manifests::{EXEC_WITHOUT_TERMINAL, PERMISSIONS, node_manifest, scheduling_policy};
 use self::programs::{Programs, start_api, start_controllers, start_etcd};
@@ -249,9 +251,10 @@ impl Cluster {
 
     fn kubectl_with(&self, user: User, arguments: &[&str], input: &str) -> Result<String, String> {
         let directory = self.directory.path();
+        let (arguments, in_pod) = arguments.split_at(arguments.iter().take_while(|word| **word != "--").count());
         let mut command: Command = command_in(None, &self.programs.kubectl, arguments);
         command.arg("--kubeconfig").arg(self.kubeconfig_for(user));
-        command.arg("--cache-dir").arg(directory.join("kubectl-cache")).arg("--request-timeout=60s");
+        command.arg("--cache-dir").arg(directory.join("kubectl-cache")).arg("--request-timeout=60s").args(in_pod);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|e| format!("cannot run kubectl: {e}"))?;
         let mut stdin = child.stdin.take().expect("the standard input is piped");
