@@ -85,6 +85,10 @@ zones:
     #     host name. SRV targets are the host names. Clients inside a cluster still get its own clusterIP.
     #     Only possible with the schemas federation and hosts.
     hostnames: addresses
+    # Domain of the routes' host names, if other name servers have it (docs/hosts.md). With example.com, the host name
+    # shop.example.com is served as shop.<zone>, and needs a CNAME record to that name. In claims and services, the
+    # domain then takes the place of the zone. Only with the schema hosts. Default: none.
+    domain: null
     # Rules for the host names that namespaces may claim: 1 to 1024. Only possible with the schema hosts. Only the
     # rules with the longest matching suffix decide about a name. Default: null, which means one rule with the
     # suffix $namespace.<zone>. The keys of a rule are:

@@ -3,6 +3,7 @@
 pub mod client;
 mod control_plane;
 mod page;
+pub mod pods;
 pub mod reload;
 
 use std::io;
@@ -33,6 +34,7 @@ use crate::report::dump::{self, DumpError, DumpRequest};
 use crate::report::explain::{ExplainRequest, explain};
 use crate::report::history::{HistoryReport, HistoryRequest};
 use crate::report::ladder::DrainImpact;
+use crate::report::outline::outline;
 use crate::report::rate_limit::LimitReports;
 use crate::report::reloads::ReloadLog;
 use crate::report::services::{ServiceFilter, ServicePage};
@@ -144,6 +146,7 @@ fn router(state: AdminState, main: Handle) -> Router {
         .route("/metrics", get(show_metrics))
         .route("/livez", get(move || async move { liveness.response() }))
         .route("/readyz", get(show_readiness))
+        .route("/outline", get(async |State(state): State<AdminState>| json(&outline(&state.config.load().config))))
         .route("/reloads", get(async |State(state): State<AdminState>| json(&*state.reloads.status())))
         .route("/traffic", get(async |State(state): State<AdminState>| json(&RecentTraffic::new(&state.reports))))
         .fallback(|| async { (StatusCode::NOT_FOUND, NOT_FOUND) })

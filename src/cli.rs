@@ -14,7 +14,7 @@ mod status;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;
 use std::io::{IsTerminal, Write};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -22,13 +22,13 @@ use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use directives::DirectiveArgs;
 use ipnet::IpNet;
 use serde::Serialize;
-use server::ServerArgs;
+use server::{AdminArgs, ServerArgs};
 use tracing_subscriber::EnvFilter;
 
 use crate::admin::reload;
 use crate::config::{ConfigOrigin, DEFAULT_FILE, parse_path};
 use crate::daemon;
-use crate::diagnose::{self, check};
+use crate::diagnose::check;
 use crate::directives::{DirectiveCommand, DirectiveOptions};
 use crate::log_queue::LOG_QUEUE;
 use crate::report::dump::DumpRequest;
@@ -117,7 +117,7 @@ enum Command {
     /// the server's user.
     Reload {
         #[command(flatten)]
-        server: ServerArgs,
+        server: AdminArgs,
         #[command(flatten)]
         output: Output,
     },
@@ -133,15 +133,9 @@ enum Command {
     /// Checks the configuration and zone files; the directory of `state`; API server, clock, identity and
     /// permissions of each cluster; the running server and its listeners over UDP and TCP; the SOA record on
     /// all name servers; the delegation; and DNSSEC keys and DS records. Exits with 1 if a check failed.
-    Diagnose {
-        #[command(flatten)]
-        config: ConfigFile,
-        /// DNS server inside a cluster that must forward the zones to Signpost. Can be repeated.
-        #[arg(long, value_name = "ADDRESS[:PORT]", value_parser = diagnose::parse_stub)]
-        stub: Vec<SocketAddr>,
-        #[command(flatten)]
-        output: Output,
-    },
+    ///
+    /// If the instances are pods, the checks run in one of them.
+    Diagnose(findings::DiagnoseArgs),
     /// Show the status of the running server: clusters, health and directives.
     Status {
         #[command(flatten)]
@@ -156,7 +150,7 @@ enum Command {
     ///
     /// Queries the running server over its admin address. The oldest event comes first.
     History {
-        /// DNS name or NAMESPACE/SERVICE. Default: all names.
+        /// DNS name, host name of a route, SERVICE.NAMESPACE or NAMESPACE/SERVICE. Default: all names.
         name: Option<String>,
         /// Start: a duration before now such as 12h, or a time such as 2026-01-31T18:00:00Z. Default: the oldest event.
         #[arg(long, value_name = "TIME")]
@@ -181,7 +175,7 @@ enum Command {
         #[command(flatten)]
         client: ClientArgs,
         /// Read the configuration and the manifests instead of querying the running server.
-        #[arg(long)]
+        #[arg(long, conflicts_with = "PodArgs")]
         offline: bool,
     },
     /// Omit a cluster, or one of its services or host names, from the answers.
@@ -363,13 +357,12 @@ fn run(command: Command) -> Result<ExitCode, String> {
             return Ok(if report.valid { code } else { ExitCode::from(EXIT_FAILURE) });
         }
         Command::Reload { server, output } => output.text(&reload::run(&server.server()?)?),
-        Command::Diagnose { config, stub, output } => {
-            handle_signals(None)?;
-            return Ok(findings::run(&config.path()?, &stub, output.format));
+        Command::Diagnose(arguments) => return handle_signals(None).and_then(|()| findings::run(&arguments)),
+        Command::Status { server, output, watch } => {
+            return Ok(status::run(&server.server(None)?, output.format, watch));
         }
-        Command::Status { server, output, watch } => return Ok(status::run(&server.server()?, output.format, watch)),
         Command::History { name, since, server, output } => {
-            output.text(&server.server()?.json::<HistoryReport>("/history", HistoryRequest { name, since })?)
+            output.text(&server.server(None)?.json::<HistoryReport>("/history", HistoryRequest { name, since })?)
         }
         Command::Dump { zone, server, client: ClientArgs { client, cluster, subnet }, offline, output } => {
             let zone_file = dump::run(&server, &DumpRequest { zone, cluster, client, subnet }, offline)?;

@@ -19,8 +19,10 @@ use signpost_core::settings::{ClusterConfig, Config, ExportRule, Registration};
 use store::DirectiveStore;
 use target::{check_host, check_service, nearest_names, other_targets};
 
+use crate::admin::client::Server;
 use crate::diagnose::known_uids::KnownUids;
 use crate::report::directives::ClusterDirectives;
+use crate::report::names::parse_key;
 use crate::source::directive::{self, DirectiveData};
 
 #[derive(Debug, Default, Args)]
@@ -61,15 +63,16 @@ const MAX_OBJECT_NAME: usize = 220;
 /// Returns the written directive, and its state as text.
 pub fn apply(
     config: &Config,
+    server: &Server,
     target: &str,
     command: &DirectiveCommand,
     access: &ClusterAccess,
     wait: Option<Duration>,
 ) -> Result<(Option<DirectiveData>, String), String> {
-    let (cluster, service) = find(config, target, access.is_given())?;
+    let (cluster, service) = find(config, server, target, access.is_given())?;
     let name = object_name(service.as_ref());
     let mut data = data(command, service.as_ref(), Timestamp::now())?;
-    let confirmation = Confirmation { config, cluster: &cluster, service: service.as_ref() };
+    let confirmation = Confirmation { config, server, cluster: &cluster, service: service.as_ref() };
     let state = execute(command, access, wait, &confirmation, &name, data.as_mut())
         .map_err(|error| format!("{target}: {error}"))?;
     Ok((data, state))
@@ -85,7 +88,7 @@ fn execute(
     name: &str,
     mut data: Option<&mut DirectiveData>,
 ) -> Result<String, String> {
-    let Confirmation { config, cluster, service } = *confirmation;
+    let Confirmation { config, cluster, service, .. } = *confirmation;
     if cluster.source.has_addresses() {
         return Err(
             "a cluster with `addresses` has no place for directives: to drain it, set its `weight` to 0".to_owned()
@@ -106,7 +109,7 @@ fn execute(
         (Some(known), uids)
     };
     let names = config.clusters.iter().chain([cluster]).map(|cluster| &cluster.name);
-    let store = DirectiveStore::open(config, cluster, access, &KnownUids::collect(config, names, uids))?;
+    let store = DirectiveStore::open(confirmation, access, &KnownUids::collect(config, names, uids))?;
     match &mut data {
         Some(data) => {
             if let DirectiveCommand::Undrain { .. } = command {
@@ -157,13 +160,18 @@ fn check_effect(cluster: &ClusterConfig) -> Result<(), String> {
     Ok(())
 }
 
-/// Parses `target` (`CLUSTER`, `CLUSTER/NAMESPACE/SERVICE` or `CLUSTER/HOST`) into the cluster's settings and a service.
+/// Parses `target` (`CLUSTER` or `CLUSTER/NAME`) into the cluster's settings and a service.
 /// With `has_kubeconfig` (the option `--kubeconfig` or `--context`), an unknown cluster may be one that a Secret registers.
-fn find(config: &Config, target: &str, has_kubeconfig: bool) -> Result<(ClusterConfig, Option<FederatedKey>), String> {
+fn find(
+    config: &Config,
+    server: &Server,
+    target: &str,
+    has_kubeconfig: bool,
+) -> Result<(ClusterConfig, Option<FederatedKey>), String> {
     let (name, service) = match target.split_once('/') {
         None => (target, None),
         Some((name, service)) => {
-            let key = service.parse().map_err(|error| format!("{target}: {service:?} {error}"))?;
+            let key = parse_key(config, service).map_err(|error| format!("{target}: {service:?} {error}"))?;
             (name, Some(key))
         }
     };
@@ -182,7 +190,10 @@ fn find(config: &Config, target: &str, has_kubeconfig: bool) -> Result<(ClusterC
             ""
         };
         let known = nearest_names(name, &known);
-        format!("{target}: there is no cluster {name:?} in {}, only {known}{hint}", config.path.display())
+        match server.pod() {
+            Some(pod) => format!("{target}: {pod} has no Kubernetes cluster {name:?}, only {known}"),
+            None => format!("{target}: there is no cluster {name:?} in {}, only {known}{hint}", config.path.display()),
+        }
     })?;
     Ok((cluster, service))
 }

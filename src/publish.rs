@@ -90,7 +90,10 @@ pub async fn dry_run(Inputs { server, reader, .. }: Inputs) -> Result<(), String
 /// Returns the names that a service or host name can have in the external view, without a final dot.
 fn names_of(key: &FederatedKey, config: &Config) -> Vec<String> {
     match key {
-        FederatedKey::Host(host) => vec![host.to_string()],
+        FederatedKey::Host(host) => {
+            let owner = config.host_zone(host).and_then(|zone| zone.owner_of(host));
+            Vec::from_iter(owner.map(|owner| owner.to_string().trim_end_matches('.').to_owned()))
+        }
         FederatedKey::Service(key) => {
             let zones = config.zones.iter().filter(|zone| zone.schema == Schema::Federation);
             let name = |zone: String| format!("{}.{}.{}", key.name, key.namespace, zone.trim_end_matches('.'));

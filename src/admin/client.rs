@@ -1,23 +1,31 @@
 //! Requests of commands to the admin interface of the running server.
 
-use std::net::SocketAddr;
+use std::cell::RefCell;
+use std::fmt;
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
+use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use signpost_admin::client::{self, ClientError};
 use signpost_core::settings::Config;
 
+use super::pods::{InstancePod, PodSearch, PortForward};
 use crate::config::config_option;
 use crate::source::access::runtime;
 
 /// Maximum size in bytes of a response of the admin interface. A zone dump, the largest, needs about 500 per service.
 const MAX_RESPONSE: usize = 1 << 30;
+/// Time limit for the check whether a server listens.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Client for the admin interface of the running server.
 pub struct Server {
-    /// Admin address; `None` if the configuration switches it off.
+    /// Admin address; `None` if the configuration switches it off, or if the server is a pod.
     address: Option<SocketAddr>,
+    /// Connection to a pod, and the search that replaces it after a failure.
+    pods: Option<(RefCell<PortForward>, PodSearch)>,
     /// Option `--config` for the command that errors suggest, or nothing.
     config_option: String,
     /// Option with which the command works without a server, such as `--offline`. Errors suggest it.
@@ -31,7 +39,21 @@ impl Server {
 
     /// Returns a client for `address`. Errors suggest to start the server with the file `config`.
     pub fn at(address: Option<SocketAddr>, config: Option<&Path>) -> Server {
-        Server { address, config_option: config.map(config_option).unwrap_or_default(), alternative: None }
+        Server { address, pods: None, config_option: config.map(config_option).unwrap_or_default(), alternative: None }
+    }
+
+    /// Returns a client for the first pod that answers.
+    pub fn in_pod(search: PodSearch) -> Result<Server, String> {
+        Ok(Server { pods: Some((RefCell::new(search.connect()?), search)), ..Server::at(None, None) })
+    }
+
+    pub fn pod(&self) -> Option<InstancePod> {
+        self.pods.as_ref().map(|(forward, _)| forward.borrow().pod.clone())
+    }
+
+    /// Reports whether the admin address accepts connections.
+    pub fn is_listening(&self) -> bool {
+        self.address.is_some_and(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok())
     }
 
     /// Makes errors suggest `option`, with which the command works without a server.
@@ -43,18 +65,27 @@ impl Server {
     pub fn text(&self, path: &str, parameters: impl Serialize) -> Result<String, String> {
         let hint = self.alternative.map(|option| format!(", or use {option}")).unwrap_or_default();
         let disabled = || format!("the configuration disables the admin address: set admin.address{hint}");
-        let address = self.address.ok_or_else(disabled)?;
         let query = serde_urlencoded::to_string(parameters).map_err(|error| error.to_string())?;
-        let response = runtime()?.block_on(client::get(address, &format!("{path}?{query}"), MAX_RESPONSE));
-        let (status, body) = response.map_err(|error| match error {
-            ClientError::Unreachable(error) => {
-                let option = &self.config_option;
-                format!(
-                    "no server answers at the admin address {address} ({error}): start `signpost serve{option}`{hint}"
-                )
-            }
-            ClientError::NotHttp(_) | ClientError::Incomplete(_) => format!("admin address {address}: {error}"),
-        })?;
+        let runtime = runtime()?;
+        let get = |address| runtime.block_on(client::get(address, &format!("{path}?{query}"), MAX_RESPONSE));
+        let (status, body) = if let Some((forward, search)) = &self.pods {
+            let mut forward = forward.borrow_mut();
+            get(forward.address).or_else(|error| {
+                eprintln!("lost {}: {error}", forward.pod);
+                *forward = search.connect()?;
+                get(forward.address).map_err(|error| format!("{}: {error}", forward.pod))
+            })?
+        } else {
+            let address = self.address.ok_or_else(disabled)?;
+            get(address).map_err(|error| match error {
+                ClientError::Unreachable(error) => format!(
+                    "no server answers at the admin address {address} ({error}): start `signpost serve{}`{hint}; for pods, \
+                     use --context",
+                    self.config_option
+                ),
+                ClientError::NotHttp(_) | ClientError::Incomplete(_) => format!("admin address {address}: {error}"),
+            })?
+        };
         let body = String::from_utf8(body).map_err(invalid_response)?;
         if status.is_success() { Ok(body) } else { Err(body.trim().to_owned()) }
     }
@@ -62,6 +93,16 @@ impl Server {
     /// Sends a GET request for `path` to the admin interface and parses the JSON response.
     pub fn json<T: DeserializeOwned>(&self, path: &str, parameters: impl Serialize) -> Result<T, String> {
         serde_json::from_str(&self.text(path, parameters)?).map_err(invalid_response)
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.pod(), self.address) {
+            (Some(pod), _) => write!(f, "{pod}"),
+            (None, Some(address)) => write!(f, "the server at {address}"),
+            (None, None) => f.write_str("the server"),
+        }
     }
 }
 

@@ -1,25 +1,32 @@
 //! Arguments and output of `signpost drain`, `undrain` and `force-up`.
 
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use signpost_core::model::parse_duration;
+use signpost_core::model::{Label, parse_duration};
 use signpost_core::settings::Config;
 
+use super::server::{PodArgs, read_hints};
 use super::{ConfigFile, Output, OutputFormat, to_json};
-use crate::config::{config_option, shell_word};
+use crate::admin::client::Server;
+use crate::config::{ConfigOrigin, DEFAULT_FILE, PodHints, config_option, shell_word};
 use crate::directives::{self, ClusterAccess, DirectiveCommand};
 use crate::source::directive::start;
 
 #[derive(Debug, Args)]
 pub struct DirectiveArgs {
-    /// Cluster, or one service or host name of it.
-    #[arg(value_name = "CLUSTER[/NAMESPACE/SERVICE|/HOST]")]
+    /// Cluster, or one service or host name of it. NAME is a DNS name, the host name of a route, SERVICE.NAMESPACE or
+    /// NAMESPACE/SERVICE.
+    #[arg(value_name = "CLUSTER[/NAME]")]
     target: String,
     #[command(flatten)]
     config: ConfigFile,
     #[command(flatten)]
     access: ClusterAccess,
+    /// Namespace of Signpost's pods. Default: the one in the configuration file, or signpost.
+    #[arg(long, short, value_name = "NAME", value_parser = Label::parse)]
+    namespace: Option<Label>,
     /// Time to wait until the running server has changed its answers.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_timeout)]
     timeout: Duration,
@@ -37,11 +44,12 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 
 /// Writes or deletes a directive (operator's override, such as a drain). Returns the output for the user.
 pub fn run(target: DirectiveArgs, command: DirectiveCommand) -> Result<String, String> {
-    let config = crate::config::load(&target.config.path()?).map_err(|errors| errors.to_string())?;
+    let (config, server) = find_server(&target)?;
+    let server = server.or_suggest("--no-wait");
     let wait = (!target.no_wait).then_some(target.timeout);
-    let (data, state) = directives::apply(&config, &target.target, &command, &target.access, wait)?;
+    let (data, state) = directives::apply(&config, &server, &target.target, &command, &target.access, wait)?;
     let verb = if matches!(command, DirectiveCommand::Undrain { .. }) { "drain" } else { "undrain" };
-    let undo = data.is_some().then(|| undo_command(verb, &target, &config));
+    let undo = data.is_some().then(|| undo_command(verb, &target));
     if let OutputFormat::Json = target.output.format {
         return to_json(&serde_json::json!({"target": target.target, "directive": data, "state": state, "undo": undo}));
     }
@@ -57,9 +65,49 @@ pub fn run(target: DirectiveArgs, command: DirectiveCommand) -> Result<String, S
     Ok(text + &format!(" ({state}); to undo: {undo}\n"))
 }
 
+/// Returns the configuration, and the server that confirms the directive.
+fn find_server(target: &DirectiveArgs) -> Result<(Config, Server), String> {
+    let path = target.config.path();
+    let loaded = path.clone().and_then(|path| crate::config::load(&path).map_err(|errors| errors.to_string()));
+    let ClusterAccess { kubeconfig, context, .. } = &target.access;
+    let pods =
+        PodArgs { context: context.clone(), kubeconfig: kubeconfig.clone(), namespace: target.namespace.clone() };
+    let path = path.as_deref().ok();
+    // With a server outside of pods, --context and --kubeconfig only select the credentials for writing.
+    let is_local =
+        |config: &Config| !read_hints(path).is_for_pods && (target.no_wait || Server::of(config).is_listening());
+    if pods.selects_pods(path) && !loaded.as_ref().is_ok_and(is_local) {
+        match (find_pod(&pods, path, target.target.split('/').next()), &loaded) {
+            (Err(error), Ok(_)) if target.no_wait => eprintln!("warning: {error}"),
+            (Err(error), Ok(_)) => return Err(format!("{error}, start a server, or use --no-wait")),
+            (Err(error), Err(of_file)) => return Err(format!("{error}\n{of_file}")),
+            (Ok(found), _) => return Ok(found),
+        }
+    }
+    let server = Server::of(loaded.as_ref()?);
+    Ok((loaded?, server))
+}
+
+/// Returns a pod with its configuration. If `cluster` has none that works, a pod in another cluster does as well.
+fn find_pod(pods: &PodArgs, path: Option<&Path>, cluster: Option<&str>) -> Result<(Config, Server), String> {
+    let mut search = pods.search(path, cluster);
+    if let Some(given) = &pods.context {
+        search.contexts.extend(pods.guess_contexts(path, None).into_iter().filter(|other| other.name != *given));
+    } else if let Some(path) = path {
+        // Without the zones of the file, a guessed context could lead to another federation.
+        PodHints::load(path).map_err(|_| "no pod was asked: select a cluster with --context")?;
+    }
+    let server = Server::in_pod(search)?;
+    let config = ConfigOrigin::Options(server.text("/outline", ())?).load();
+    let config = config.map_err(|errors| format!("{server} accepts no directives: {errors}"))?;
+    Ok((Config { path: path.unwrap_or(Path::new(DEFAULT_FILE)).to_owned(), ..config }, server))
+}
+
 /// Returns the command `verb`, which reverts the directive. It repeats all options that it needs, so that it can be pasted.
-fn undo_command(verb: &str, target: &DirectiveArgs, config: &Config) -> String {
+fn undo_command(verb: &str, target: &DirectiveArgs) -> String {
     let no_wait = if target.no_wait { " --no-wait" } else { "" };
-    let (config, access) = (config_option(&config.path), target.access.options());
+    let config = target.config.path().map(|path| config_option(&path)).unwrap_or_default();
+    let namespace = target.namespace.as_ref().map(|name| format!(" --namespace {name}")).unwrap_or_default();
+    let access = target.access.options() + &namespace;
     format!("signpost {verb} {}{config}{access}{no_wait}", shell_word(&target.target))
 }

@@ -11,9 +11,9 @@ use crate::report::dump::{Dump, DumpRequest, END};
 /// Runs `signpost dump`: returns a zone as zone file text, from the running server or, if `offline`, from the files.
 pub fn run(server: &ServerArgs, dump: &DumpRequest, offline: bool) -> Result<String, String> {
     if offline {
-        return dump_files(&server.config.path()?, dump);
+        return dump_files(&server.local.config.path()?, dump);
     }
-    let text = server.server()?.or_suggest("--offline").text("/dump", dump)?;
+    let text = server.server(dump.cluster.as_deref())?.or_suggest("--offline").text("/dump", dump)?;
     let last = text.lines().next_back().unwrap_or_default();
     if last.starts_with(END) { Ok(text) } else { Err("the zone is incomplete: the server took too long".to_owned()) }
 }

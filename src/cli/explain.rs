@@ -9,7 +9,7 @@ use crate::report::explain::{ExplainRequest, Explanation, TableAnswer, random_se
 
 #[derive(Debug, clap::Args)]
 pub struct ExplainArgs {
-    /// Domain name to query. The zone can be omitted, as in cart.shop.
+    /// DNS name, host name of a route, SERVICE.NAMESPACE or NAMESPACE/SERVICE.
     name: String,
     #[command(flatten)]
     server: ServerArgs,
@@ -19,7 +19,7 @@ pub struct ExplainArgs {
     #[command(flatten)]
     client: ClientArgs,
     /// Read the configuration and the manifests instead of querying the running server.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "PodArgs")]
     offline: bool,
     /// Show the answer after a failure of these clusters.
     #[arg(long, value_name = "CLUSTER", value_delimiter = ',')]
@@ -35,8 +35,8 @@ pub fn run(arguments: ExplainArgs) -> Result<String, String> {
     let without = (!without.is_empty()).then(|| without.join(","));
     let query = ExplainRequest { name, rtype, client, cluster, subnet, without };
     output.text(&match offline {
-        true => explain_files(&server.config.path()?, query)?,
-        false => server.server()?.or_suggest("--offline").json("/explain", query)?,
+        true => explain_files(&server.local.config.path()?, query)?,
+        false => server.server(query.cluster.as_deref())?.or_suggest("--offline").json("/explain", query)?,
     })
 }
 

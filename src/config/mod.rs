@@ -11,6 +11,7 @@ mod federate;
 mod keys;
 mod machine;
 pub mod peer_key;
+mod pod_hints;
 #[cfg(test)]
 mod schema_tests;
 pub mod signing;
@@ -32,6 +33,7 @@ use signpost_core::settings::{Config, DEFAULT_ADMIN_PORT, Listeners};
 pub use self::federate::{FederateConfig, MemberConfig, SECRET_NAMESPACE};
 pub use self::keys::{KeyFile, PrivateKey, transfer};
 use self::machine::ThisMachine;
+pub use self::pod_hints::PodHints;
 pub use self::zone_file::{load_zone, zone_data};
 
 /// Configuration file that commands use if no option names another one.

@@ -184,8 +184,8 @@ impl ZoneReport {
                     let apex = if is_mcs { zone.name.child(b"svc").ok()? } else { zone.name.clone() };
                     service_name(&key.name, &key.namespace, &apex).ok()?.to_string()
                 }
-                FederatedKey::Host(host) if zone.schema == Schema::Hosts && config.zone_of(host)?.name == zone.name => {
-                    format!("{host}.")
+                FederatedKey::Host(host) if config.host_zone(host)?.name == zone.name => {
+                    zone.owner_of(host)?.to_string()
                 }
                 FederatedKey::Service(_) | FederatedKey::Host(_) => return None,
             };

@@ -17,7 +17,7 @@ use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Schema, Zone
 use super::cluster::{diagnose_cluster, diagnose_voters};
 use super::known_uids::KnownUids;
 use super::query::{DNS_PORT, query_tcp, query_udp, serial, system_resolver};
-use super::{Finding, FindingSink, dnssec, encrypted, provider, stub, xdp};
+use super::{Finding, FindingSink, aliases, dnssec, encrypted, provider, stub, xdp};
 use crate::admin::client::Server;
 use crate::config::config_option;
 use crate::daemon::LoadedConfig;
@@ -94,6 +94,9 @@ fn check_environment(loaded: &LoadedConfig, report: &mut FindingSink<'_>) {
         report(&format!("zone {}", zone.name), &check_probe(config, zone));
     }
     let resolver = config.resolvers.first().copied().or_else(system_resolver);
+    for zone in config.zones.iter().filter(|zone| zone.domain.is_some()) {
+        report(&format!("zone {}", zone.name), &aliases::check(config, zone, resolver));
+    }
     if let Some(publish) = &config.publish {
         return provider::check(config, publish, resolver, report);
     }

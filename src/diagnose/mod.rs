@@ -1,5 +1,6 @@
 //! Checks of the configuration (`signpost check`) and of the environment (`signpost diagnose`).
 
+mod aliases;
 pub mod check;
 mod cluster;
 pub mod dnssec;
@@ -23,7 +24,7 @@ pub use self::stub::parse_address as parse_stub;
 pub type FindingSink<'a> = dyn FnMut(&str, &Finding) + 'a;
 
 /// Outcome of a connectivity or permission check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum FindingLevel {
     Passed,

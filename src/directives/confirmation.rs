@@ -2,7 +2,6 @@
 //! answers changed?
 
 use std::io::{IsTerminal, stdin};
-use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -24,6 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Client that asks the running server whether a directive (such as a drain) for a cluster or service has taken effect.
 pub struct Confirmation<'c> {
     pub config: &'c Config,
+    pub server: &'c Server,
     pub cluster: &'c ClusterConfig,
     pub service: Option<&'c FederatedKey>,
 }
@@ -36,8 +36,7 @@ impl Confirmation<'_> {
 
     fn request<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
         let (cluster, service) = (self.cluster.name.to_string(), self.service.map(ToString::to_string));
-        let server = Server::of(self.config).or_suggest("--no-wait");
-        server.json(path, DirectivesRequest { cluster, service })
+        self.server.json(path, DirectivesRequest { cluster, service })
     }
 
     /// Warns if a drain would leave names without a working cluster. On a terminal, it then asks whether to go on, unless
@@ -107,12 +106,11 @@ impl Confirmation<'_> {
                     Err(error) => error,
                 };
             if start.elapsed() >= timeout {
-                let address = self.config.admin.as_ref().map(SocketAddr::to_string).unwrap_or_default();
-                let cluster = &self.cluster.name;
+                let (cluster, server) = (&self.cluster.name, self.server);
                 let advice = "; if a cluster is dead or cut off, set its `weight: 0` at all other instances and reload";
-                let advice = if self.config.has_peers() { advice } else { "" };
+                let advice = if self.config.has_peers() || server.pod().is_some() { advice } else { "" };
                 return Err(format!(
-                    "the change is written to {cluster}, but the server at {address} has not confirmed it within {timeout:?}: \
+                    "the change is written to {cluster}, but {server} has not confirmed it within {timeout:?}: \
                      {reason}{advice}"
                 ));
             }

@@ -5,9 +5,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use signpost_core::settings::{ClusterConfig, ClusterSource, Config};
+use signpost_core::settings::{ClusterConfig, ClusterSource};
 use signpost_kube::{ApiClient, ApiError, ErrorReason, Timing};
 
+use super::confirmation::Confirmation;
 use super::store;
 use crate::config::{config_option, parse_path, shell_word};
 use crate::diagnose::known_uids::{KnownUid, KnownUids};
@@ -20,11 +21,12 @@ pub struct ClusterAccess {
     /// Kubeconfig with the right to write directives. Default: the cluster's credentials in the configuration. If those may
     /// only read, or with --context: your own kubeconfig, as for kubectl.
     #[arg(long, value_name = "FILE", value_parser = parse_path)]
-    kubeconfig: Option<PathBuf>,
+    pub kubeconfig: Option<PathBuf>,
     /// Context in the kubeconfig. Default: the context with the cluster's name, else the one that the configuration
-    /// names, else the current one of --kubeconfig. Nothing is written unless the context leads to the cluster.
+    /// names, else the current one of --kubeconfig. Nothing is written unless the context leads to the cluster. If
+    /// Signpost runs in pods, this option replaces the configuration file.
     #[arg(long, value_name = "NAME")]
-    context: Option<String>,
+    pub context: Option<String>,
     /// UID of the cluster's namespace kube-system. Needed only if neither the running server, a snapshot, nor the
     /// credentials in the configuration can provide it.
     #[arg(long, value_name = "UID")]
@@ -44,8 +46,9 @@ impl ClusterAccess {
         options.iter().filter_map(|(name, value)| Some(format!(" --{name} {}", shell_word(value.as_ref()?)))).collect()
     }
 
-    /// Returns the kubeconfig and context with which the command writes to the API server of `cluster`.
-    async fn source(&self, config: &Config, cluster: &ClusterConfig) -> Result<ClusterSource, String> {
+    /// Returns the kubeconfig and context with which the command writes to the API server of the target's cluster.
+    async fn source(&self, target: &Confirmation<'_>) -> Result<ClusterSource, String> {
+        let Confirmation { config, server, cluster, .. } = *target;
         let source = |context| ClusterSource::Kubeconfig { file: self.kubeconfig.clone(), context };
         if self.context.is_some() {
             return Ok(source(self.context.clone()));
@@ -55,9 +58,12 @@ impl ClusterAccess {
         let of_init = own_credentials(&config.path, &cluster.name).filter(|_| self.kubeconfig.is_none());
         let named = of_init.into_iter().chain(names.into_iter().flatten().map(|name| source(Some(name)))).find(exists);
         match (&self.kubeconfig, named) {
+            (None, named) if server.pod().is_some() => Ok(named.unwrap_or_else(|| source(None))),
             (None, Some(own)) if cluster.source.peer().is_some() || is_read_only(cluster).await => Ok(own),
-(None, None) if cluster.source.peer().is_some() => Err(format!(
-"peers cannot write, and your kubeconfig has no context \"{}\": select the cluster with --context", cluster.name)),
+            (None, None) if cluster.source.peer().is_some() => {
+                let (name, remedy) = (&cluster.name, "select the cluster with --context");
+                Err(format!("peers cannot write, and your kubeconfig has no context \"{name}\": {remedy}"))
+            }
             (None, _) => Ok(cluster.source.clone()),
             (Some(file), named) => named.or(Some(source(None)).filter(exists)).ok_or_else(|| {
                 let (file, name) = (file.display(), &cluster.name);
@@ -74,16 +80,12 @@ async fn is_read_only(cluster: &ClusterConfig) -> bool {
     api.is_permitted("patch", store::config_maps(namespace)).await == Ok(false)
 }
 
-/// Connects to the API server that the options in `access` select, and checks that it is the one of `cluster`. The check
+/// Connects to the API server that the options in `access` select, and checks that it is the one of `target`. The check
 /// compares the UID of its `kube-system` namespace with the expected one, for example from `known`.
-pub async fn verify(
-    config: &Config,
-    cluster: &ClusterConfig,
-    access: &ClusterAccess,
-    known: &KnownUids,
-) -> Result<ApiClient, String> {
+pub async fn verify(target: &Confirmation<'_>, access: &ClusterAccess, known: &KnownUids) -> Result<ApiClient, String> {
+    let Confirmation { config, server, cluster, .. } = *target;
     let name = &cluster.name;
-    let source = access.source(config, cluster).await?;
+    let source = access.source(target).await?;
     let api = open(name.as_str(), &source, Timing::default()).await.map_err(|error| error.to_string())?;
     let context = KubeContext::read(&source);
     let subject =
@@ -91,6 +93,9 @@ pub async fn verify(
 
     let given = access.cluster_uid.clone().map(|uid| KnownUid { uid, origin: "--cluster-uid".to_owned() });
     let mut expected: Vec<KnownUid> = known.get(name).cloned().into_iter().chain(given).collect();
+    if expected.is_empty() && server.pod().is_some() {
+        return Err(describe_unknown_uid(cluster, "the name of a context is no proof"));
+    }
     if expected.is_empty() && source == cluster.source {
         // Only the configuration defines the cluster, so there is no other UID to compare with.
         return match context.and_then(|context| context.other_namesake(name, &config.clusters)) {

@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use signpost_core::index::{DIRECTIVE_LABEL, ObjectKind};
 use signpost_core::model::{Label, ServiceKey};
-use signpost_core::settings::{ClusterConfig, Config};
+use signpost_core::settings::ClusterConfig;
 use signpost_kube::{ApiClient, ApiError, Collection};
 use tokio::runtime::Runtime;
 
+use super::confirmation::Confirmation;
 use super::identity::{ClusterAccess, verify};
 use crate::diagnose::known_uids::KnownUids;
 use crate::files::atomic;
@@ -25,14 +26,14 @@ pub enum DirectiveStore {
 }
 
 impl DirectiveStore {
-    /// Opens the place where `cluster` keeps directives (overrides such as drains): a directory or an API server. Fails if
+    /// Opens the place where the cluster keeps directives (overrides such as drains): a directory or an API server. Fails if
     /// the API server that `access` selects belongs to another cluster.
     pub fn open(
-        config: &Config,
-        cluster: &ClusterConfig,
+        target: &Confirmation<'_>,
         access: &ClusterAccess,
         known: &KnownUids,
     ) -> Result<DirectiveStore, String> {
+        let cluster = target.cluster;
         if let Some(directory) = cluster.source.manifest_directory() {
             if access.is_given() {
                 let directory = directory.display();
@@ -44,7 +45,7 @@ impl DirectiveStore {
         }
         let namespace = namespace(cluster)?.clone();
         let runtime = crate::source::access::runtime()?;
-        let api = Box::new(runtime.block_on(verify(config, cluster, access, known))?);
+        let api = Box::new(runtime.block_on(verify(target, access, known))?);
         Ok(DirectiveStore::ApiServer { runtime, api, namespace })
     }
 

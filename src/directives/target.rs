@@ -2,7 +2,7 @@
 
 use signpost_core::index::{Object, ObjectKind};
 use signpost_core::model::{HostName, ServiceKey};
-use signpost_core::settings::{ClusterConfig, Config, ExportRule, Namespaces, Schema};
+use signpost_core::settings::{ClusterConfig, Config, ExportRule, Namespaces};
 
 use super::store::DirectiveStore;
 use crate::report::directives::DirectiveStatus;
@@ -72,7 +72,7 @@ pub fn check_host(
     let wildcards = alternatives.iter().filter(|other| HostName::parse(other).is_ok_and(|other| other.covers(host)));
     Err(if let Some(claim) = ignored_claims.first() {
         format!("{name} does not serve {host}: {claim}")
-    } else if config.zone_of(host).is_none_or(|zone| zone.schema != Schema::Hosts) {
+    } else if config.host_zone(host).is_none() {
         format!("{host} is in no zone with the schema `hosts`; for a service, use {name}/NAMESPACE/SERVICE")
     } else if !exported_by.is_empty() {
         format!("{name} does not serve {host}, only {}", nearest_names(name.as_str(), exported_by))

@@ -321,11 +321,9 @@ impl Dump {
 
     /// Writes the records of a host name, unless it belongs to another zone.
     fn write_host(&mut self, out: &mut String, host: &HostName, service: &FederatedService) {
-        let zone = self.client.config.zone_of(host);
-        if service.backends.is_empty() || zone.is_none_or(|zone| zone.name != self.apex) {
-            return;
-        }
-        let owner = format!("{host}.");
+        let zone =
+            self.client.config.host_zone(host).filter(|zone| zone.name == self.apex && !service.backends.is_empty());
+        let Some(owner) = zone.and_then(|zone| zone.owner_of(host)).map(|owner| owner.to_string()) else { return };
         if self.write_service_name(out, &owner, ServiceName::Host).is_none() {
             return;
         }

@@ -20,10 +20,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{self, ServiceExplanation};
 use signpost_core::control::Control;
-use signpost_core::dns::names::Name;
-use signpost_core::model::{
-    Category, ClusterBackend, FederatedKey, HostName, Label, Note, Reason, ServiceKey, View, ViewRule,
-};
+use signpost_core::model::{Category, ClusterBackend, FederatedKey, HostName, Label, Note, Reason, View, ViewRule};
 use signpost_core::settings::{Config, Schema};
 use signpost_core::table::TableReader;
 
@@ -33,7 +30,7 @@ pub use self::details::ServiceDetails;
 pub use super::client::{ExplainError, ExplainRequest, random_seed};
 use super::client::{TableClient, TableQuery};
 use super::message::{rcode, record_text};
-use super::{Inspector, ReportSources, describe_view, notes};
+use super::{Inspector, ReportSources, describe_view, names, notes};
 
 /// Time limit for reading the server's state. After that, the explanation has only the data of the record table.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -169,19 +166,8 @@ pub struct TableAnswer {
     message: Message,
     service: Option<ServiceExplanation>,
     origin: ClientOrigin,
-}
-
-/// Appends the first zone with services to a name such as `cart.shop`. Returns `None` if the name ends with a dot, or is
-/// in a zone already.
-fn complete_name(config: &Config, name: &str) -> Option<String> {
-    let parsed = Name::parse(&name.to_ascii_lowercase()).ok().filter(|_| !name.ends_with('.'))?;
-    if config.zones.iter().any(|zone| parsed.is_at_or_below(&zone.name)) {
-        return None;
-    }
-    let first = |(schema, infix)| Some((infix, config.zones.iter().find(|zone| zone.schema == schema)?));
-    let (infix, zone) =
-        [(Schema::Federation, ""), (Schema::Mcs, "svc."), (Schema::Hosts, "")].into_iter().find_map(first)?;
-    Some(format!("{name}.{infix}{}", zone.name).trim_end_matches('.').to_owned())
+    /// Name in the request, if a zone was appended to it. `example.org` can also be the host name of a route.
+    short_name: Option<HostName>,
 }
 
 impl TableAnswer {
@@ -194,14 +180,15 @@ impl TableAnswer {
         seed: u64,
         locate: &LocationLookup,
     ) -> Result<TableAnswer, ExplainError> {
+        let request = ExplainRequest { name: names::in_queries(&config, &request.name), ..request };
         // `cart.shop` also explains why the Service is missing. `www.example.org` stays as it is.
         let is_short = request.name.split('.').count() <= 2;
-        let completed = complete_name(&config, &request.name).and_then(|name| {
+        let completed = names::complete(&config, &request.name).and_then(|name| {
             let request = ExplainRequest { name, ..request.clone() };
             TableAnswer::for_absolute_name(config.clone(), reader.clone(), request, seed, locate).ok()
         });
         match completed.filter(|answer| is_short || answer.service.is_some()) {
-            Some(answer) => Ok(answer),
+            Some(answer) => Ok(TableAnswer { short_name: HostName::parse(&request.name).ok(), ..answer }),
             None => TableAnswer::for_absolute_name(config, reader, request, seed, locate),
         }
     }
@@ -257,7 +244,7 @@ impl TableAnswer {
         let (view, answer) = (describe_view(ViewRule::Fixed(view), &config), AnswerText::new(&message));
         let basics =
             Explanation { question: request, view, view_reason, location, zone, answer, ..Explanation::default() };
-        Ok(TableAnswer { config, basics, message, service, origin })
+        Ok(TableAnswer { config, basics, message, service, origin, short_name: None })
     }
 
     /// Builds the explanation of the answer. Without the server's `state`, it lacks notes, objects, loads and health.
@@ -267,8 +254,7 @@ impl TableAnswer {
         let zone = self.config.zones.iter().find(|zone| Some(zone.name.to_string()) == explanation.zone);
         // The service may be missing from the table, so its key comes from the name.
         let key = zone.and_then(|zone| match zone.schema {
-            Schema::Federation => service_key(&name, &format!(".{}", zone.name)),
-            Schema::Mcs => service_key(&name, &format!(".svc.{}", zone.name)),
+            Schema::Federation | Schema::Mcs => names::enclosing_service(zone, &name),
             Schema::Hosts => Some(self.service.as_ref()?.key.clone()),
             Schema::Static => None,
         });
@@ -298,10 +284,7 @@ impl TableAnswer {
         }
         if let Some(state) = state {
             let lacks_host = schema == Some(Schema::Hosts) && key.is_none() && is_unanswered;
-            for other in claimable_names(&name, lacks_host).take_while(|other| Some(other) != key.as_ref()) {
-                explanation.omissions.extend(omissions(state, &other, state.control.notes().get(&other)));
-            }
-            explanation.notes = if lacks_host { notes::unknown_routes(state) } else { Vec::new() };
+            self.explain_routes(state, key.as_ref(), lacks_host, &mut explanation);
         }
         let Some(service) = &self.service else { return explanation };
         if name.starts_with("_443._https.") {
@@ -332,6 +315,36 @@ impl TableAnswer {
             details,
         });
         explanation
+    }
+
+    /// Adds the ignored routes that match the name better than `key` does, and the zone or record that the name needs.
+    fn explain_routes(
+        &self,
+        state: &Inspector<'_>,
+        key: Option<&FederatedKey>,
+        lacks_host: bool,
+        explanation: &mut Explanation,
+    ) {
+        let config = &*self.config;
+        let name = names::in_routes(config, &format!("{}.", explanation.question.name.trim_end_matches('.')));
+        let better = claimable_names(&name, lacks_host).take_while(|other| Some(other) != key);
+        let mut unserved = None;
+        for other in better.chain(self.short_name.clone().map(FederatedKey::Host)) {
+            let notes = state.control.notes().get(&other);
+            explanation.omissions.extend(omissions(state, &other, notes));
+            if self.service.is_none() && notes.iter().any(|note| note.reason == Reason::OutsideZones) {
+                unserved = unserved.or(other.as_host().cloned());
+            }
+        }
+        if lacks_host {
+            explanation.notes = notes::unknown_routes(state);
+        }
+        // Without a zone for host names, no routes are read.
+        let unserved = unserved.or_else(|| HostName::parse(&name).ok().filter(|_| explanation.zone.is_none()));
+        let unserved = unserved.filter(|host| config.host_zone(host).is_none());
+        explanation.notes.extend(unserved.map(|host| notes::zone_advice(config, &host)));
+        let record = key.and_then(FederatedKey::as_host).and_then(|host| config.host_zone(host)?.alias_record(host));
+        explanation.notes.extend(record.map(|record| format!("clients get this answer through the record `{record}`")));
     }
 }
 
@@ -373,12 +386,6 @@ fn omissions(state: &Inspector<'_>, key: &FederatedKey, notes: &[Note]) -> Vec<S
         _ => note.category().is_skip() || note.category().is_omission(),
     };
     notes.iter().filter(is_shown).map(|note| notes::sentence(state, key, note)).collect()
-}
-
-/// Returns the key of the service for a name that ends in `SERVICE.NAMESPACE` and then `suffix`.
-pub(super) fn service_key(name: &str, suffix: &str) -> Option<FederatedKey> {
-    let mut labels = name.strip_suffix(suffix)?.rsplit('.').map(|label| Label::parse(label).ok());
-    Some(ServiceKey { namespace: labels.next()??, name: labels.next()?? }.into())
 }
 
 /// Returns the host names under which a route could serve `name`, best match first: `a.b` and `*.b` for `_443._https.a.b`.

@@ -7,10 +7,9 @@ use serde::{Deserialize, Serialize};
 use signpost_core::control::Control;
 use signpost_core::history::TrafficEvent;
 use signpost_core::model::{FederatedKey, parse_duration};
-use signpost_core::settings::Schema;
 
-use super::InspectorClient;
-use super::explain::{claimable_names, service_key};
+use super::explain::claimable_names;
+use super::{InspectorClient, names};
 use crate::history::History;
 
 /// Selected events of the history.
@@ -99,15 +98,8 @@ fn select(control: &Control, mut events: Vec<TrafficEvent>, name: String) -> Res
 
 /// Returns the services, host names and wildcards that `name` can stand for, best match first.
 fn possible_keys(control: &Control, name: &str) -> Vec<FederatedKey> {
-    let Ok(key) = name.parse::<FederatedKey>() else { return Vec::new() };
-    let Some((host, zone)) = key.as_host().and_then(|host| Some((host.as_str(), control.config().zone_of(host)?)))
-    else {
-        return vec![key];
-    };
-    let service = |infix| service_key(host, format!("{infix}{}", zone.name).trim_end_matches('.'));
-    match zone.schema {
-        Schema::Federation => Vec::from_iter(service(".")),
-        Schema::Mcs => Vec::from_iter(service(".svc.")),
-        Schema::Hosts | Schema::Static => claimable_names(host, false).collect(),
-    }
+    let Ok(key) = names::parse_key(control.config(), name) else { return Vec::new() };
+    let Some(host) = key.as_host() else { return vec![key] };
+    let service = control.config().zone_of(host).and_then(|zone| names::enclosing_service(zone, &format!("{host}.")));
+    service.into_iter().chain(claimable_names(host.as_str(), false)).collect()
 }

@@ -1,12 +1,18 @@
 //! Selection of the notes on a service or a cluster, and their sentences.
 
+use std::collections::BTreeMap;
+
 use signpost_core::control::note_sentence;
+use signpost_core::dns::names::Name;
 use signpost_core::index::{ObjectKey, Requirement};
-use signpost_core::model::{Category, ClusterBackend, ClusterId, FederatedKey, Note, Reason, ServiceKey};
-use signpost_core::settings::{ClusterConfig, Schema, ZoneConfig};
+use signpost_core::model::{Category, ClusterBackend, ClusterId, FederatedKey, HostName, Note, Reason, ServiceKey};
+use signpost_core::settings::{ClusterConfig, Config, Schema, ZoneConfig};
 use signpost_core::table::{is_exported_to, missing_export};
 
 use super::Inspector;
+
+/// Maximum number of host names without a zone that the status lists for one cluster.
+const MAX_LISTED_HOSTS: usize = 5;
 
 /// Returns the reasons why answers omit parts of the service or host name `key`. `backends` has its data per cluster. A
 /// cluster that does not export it to zones of the type `schema` (with `None`: to any zone) yields such a reason.
@@ -122,6 +128,51 @@ pub(super) fn claim_problems(state: &Inspector<'_>) -> Vec<Option<String>> {
         }
     }
     clusters.into_iter().map(|cluster| cluster.map(|(first, more)| and_more(first, more))).collect()
+}
+
+/// Returns a sentence for each cluster whose routes have host names that no zone serves. A name that several clusters have
+/// counts only for the first.
+pub(super) fn unserved_hosts(state: &Inspector<'_>) -> Vec<(ClusterId, String)> {
+    let notes = state.control.notes().select(|category| category == Category::OutsideZones);
+    let (mut clusters, mut previous) = (BTreeMap::<ClusterId, Vec<&HostName>>::new(), None);
+    for (host, cluster) in notes.filter_map(|(key, note)| key.as_host().zip(note.cluster)) {
+        if previous.replace(host) != Some(host) {
+            clusters.entry(cluster).or_default().push(host);
+        }
+    }
+    let sentence = |hosts: Vec<&HostName>| {
+        let listed = super::strings(hosts.iter().take(MAX_LISTED_HOSTS));
+        let names = and_more(listed.join(", "), hosts.len() - listed.len());
+        let advice = zone_advice(state.control.config(), hosts[0]);
+        format!("no zone serves {names}, which is normal for names on other name servers; {advice}")
+    };
+    clusters.into_iter().map(|(id, hosts)| (id, sentence(hosts))).collect()
+}
+
+/// Returns the steps after which this server would serve a host name that no zone has.
+pub(super) fn zone_advice(config: &Config, host: &HostName) -> String {
+    let entry = |name: &str, keys: &str, suffix: &str| {
+        format!("`{{name: {name}, schema: hosts, {keys}claims: [{{suffix: {suffix}, namespaces: all}}]}}`")
+    };
+    let enclosing = config.zone_of(host);
+    // Without a zone file, the delegation of a nested zone is generated.
+    let delegation = |parent: &ZoneConfig| {
+        parent.file.as_ref().map(|file| format!(" with NS records in {}", file.display())).unwrap_or_default()
+    };
+    let nested = || {
+        let parent = config.zones.iter().find(|zone| zone.schema != Schema::Mcs && enclosing.is_none())?;
+        let (_, domain) = host.as_str().split_once('.').filter(|(_, domain)| domain.contains('.'))?;
+        let name = parent.name.child(domain.replace('.', "-").as_bytes()).ok()?;
+        let entry = entry(name.to_string().trim_end_matches('.'), &format!("domain: {domain}, "), domain);
+        let record = ZoneConfig { name, domain: Name::parse(domain).ok(), ..parent.clone() }.alias_record(host)?;
+        Some(format!("{entry}{} and the record `{record}`", delegation(parent)))
+    };
+    let steps = nested().unwrap_or_else(|| {
+        let name = host.wildcard_parent().unwrap_or(host.as_str());
+        let from_outside = if config.is_publishing { "" } else { " and delegate it" };
+        entry(name, "", name) + &enclosing.map_or_else(|| from_outside.to_owned(), delegation)
+    });
+    format!("to serve {host}, add the zone {steps}")
 }
 
 /// Returns a sentence for each reason why this server may not have read all routes of the clusters.

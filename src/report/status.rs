@@ -156,19 +156,18 @@ impl ServerStatus {
     pub fn new(state: &Inspector<'_>) -> ServerStatus {
         let (config, now) = (state.control.config(), state.now);
         let voters = state.control.health().map(HealthMonitor::voters).unwrap_or_default();
-        let schema = |schema| match schema {
-            Schema::Federation => "federation",
-            Schema::Mcs => "mcs",
-            Schema::Hosts => "hosts",
-            Schema::Static => "static",
-        };
         let zone =
-            |zone: &ZoneConfig| ZoneStatus { name: zone.name.to_string(), schema: schema(zone.schema).to_owned() };
+            |zone: &ZoneConfig| ZoneStatus { name: zone.name.to_string(), schema: schema_word(zone.schema).to_owned() };
         let listener = |listener: &Listener| ListenerStatus {
             address: describe_address(listener),
             view: describe_view(listener.policy.view, config),
         };
         let clusters = config.clusters_with_ids().zip(notes::claim_problems(state));
+        let mut clusters =
+            Vec::from_iter(clusters.map(|((id, _), claims)| ClusterStatus::new(state, id, &voters, claims)));
+        for (id, note) in notes::unserved_hosts(state) {
+            clusters[id.index()].notes.push(note);
+        }
         let directives = state.control.directives().tracked(now);
         let unresolved = match state.control.hostnames().unresolved_count() {
             0 => None,
@@ -187,7 +186,7 @@ impl ServerStatus {
             problems: unresolved.into_iter().chain(state.control.health().and_then(misconfigured_probes)).collect(),
             names: state.control.publisher().name_count() as u64,
             name_states: NameState::ALL.map(names_in).into(),
-            clusters: clusters.map(|((id, _), claims)| ClusterStatus::new(state, id, &voters, claims)).collect(),
+            clusters,
             health: state.control.health().map(HealthSummary::new),
             directives: directives.iter().map(|tracked| DirectiveStatus::new(state, tracked)).collect(),
             federation: None,
@@ -198,6 +197,16 @@ impl ServerStatus {
     /// only until `limits.syncWait` has passed.
     pub fn has_no_data(&self) -> bool {
         !self.clusters.is_empty() && self.clusters.iter().all(|cluster| cluster.state == SyncState::NotSynced)
+    }
+}
+
+/// Returns the value of the key `schema`.
+pub(super) fn schema_word(schema: Schema) -> &'static str {
+    match schema {
+        Schema::Federation => "federation",
+        Schema::Mcs => "mcs",
+        Schema::Hosts => "hosts",
+        Schema::Static => "static",
     }
 }
 

@@ -1,5 +1,7 @@
 //! Commands and voters write only to the cluster that they name, and `signpost diagnose` finds swapped kubeconfigs.
 
+mod pods;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

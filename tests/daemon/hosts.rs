@@ -2,6 +2,7 @@
 
 mod answer_counts;
 mod commands;
+mod domain;
 mod dump;
 mod invalid_input;
 mod page;

@@ -44,6 +44,11 @@ const ENTRIES: &[Entry] = &[
         file: "Makefile",
         evidence: &["$(CARGO) build --locked --profile dist --bin signpost "],
     },
+    Entry {
+        command: "signpost status --context berlin",
+        file: "tests/clusters/identity/pods.rs",
+        evidence: &["\"signpost status --context berlin\", true"],
+    },
     // Nothing runs the following four regularly. The Makefile must still define them.
     Entry {
         command: "make bench",

@@ -126,7 +126,10 @@ fn a_drain_removes_one_host_name_from_one_cluster() {
         ("cluster-2/only.example.com", "cluster-2 does not serve only.example.com, only cluster-1"),
         ("cluster-1/x.apps.example.com", "use 'cluster-1/*.apps.example.com' for all its names"),
         ("cluster-1/login.example.com", "HTTPRoute blog/login: this namespace of this cluster may not claim the name"),
-        ("cluster-1/web.shop", "is in no zone with the schema `hosts`; for a service, use cluster-1/NAMESPACE/SERVICE"),
+        (
+            "cluster-1/web.example.org",
+            "is in no zone with the schema `hosts`; for a service, use cluster-1/NAMESPACE/SERVICE",
+        ),
         ("cluster-1/shop", "\"shop\" is not NAMESPACE/SERVICE or a host name with a domain"),
     ] {
         assert_contains(&signpost.run_command(&["drain", target]).expect_err(target), &[error]);

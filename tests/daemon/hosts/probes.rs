@@ -54,7 +54,10 @@ fn objects(cluster: u8) -> Vec<Value> {
 #[ignore = "needs Linux namespaces and Debian packages: run `make test`"]
 fn a_failed_probe_removes_only_its_host_name_in_its_cluster() {
     let (files, namespace) = (HostFiles::new(), NetworkNamespace::new());
-    let mut setup = files.setup(&[1, 2, 3].map(objects), CLAIMS);
+    let mut clusters = [1, 2, 3].map(objects);
+    clusters.iter_mut().for_each(|objects| objects.push(route("shop", "org", "shop.example.org")));
+    let mut setup = files.setup(&clusters, CLAIMS);
+    setup.zone_settings += "- {name: org.example, schema: hosts, domain: example.org, probe: https path=/healthz}\n";
     setup.sections = "health: {quorum: local, interval: 1s, timeout: 1s, fall: 2, rise: 2}\n".to_owned();
     let gateways = [1, 2, 3].map(|cluster| {
         let directory = files.path(&format!("gateway-{cluster}"));
@@ -66,7 +69,7 @@ fn a_failed_probe_removes_only_its_host_name_in_its_cluster() {
     let signpost = Signpost::spawn(&setup, Ports::fixed(), Some(&namespace));
     let dig = Dig::in_namespace(&namespace, signpost.ports.external);
     let answered = |name: &str| dig.addresses(name, "A").map(|addresses| Vec::from_iter(third_octets(&addresses)));
-    for name in ["shop.example.com", "signpost-probe.apps.example.com"] {
+    for name in ["shop.example.com", "signpost-probe.apps.example.com", "shop.example.org"] {
         wait_for(&format!("a probe of {name}"), START_TIMEOUT, || {
             let log = gateways[1].log();
             let start = format!("GET /healthz HTTP/1.1, Host {name}");
@@ -91,7 +94,8 @@ fn a_failed_probe_removes_only_its_host_name_in_its_cluster() {
         &["\"health\": \"down\"", "host=shop.example.com", "omitted: external addresses are down"],
     );
 
-    fs::remove_file(failure).expect("the file exists");
+    fs::rename(failure, files.path("gateway-2/shop.example.org")).expect("the file exists");
+    wait_for("a removal in a `domain`", START_TIMEOUT, || check_equal(answered("shop.org.example")?, vec![1, 3]));
     wait_for("the return", START_TIMEOUT, || check_equal(answered("shop.example.com")?, vec![1, 2, 3]));
     signpost.stop();
 }

@@ -230,7 +230,7 @@ rules:
     resourceNames: [kube-system]
     verbs: [get]
 ---
-# Permissions for `signpost drain`, `undrain` and `force-up`. Bind this role to the operators, too.
+# Permissions for `signpost status`, `drain` and the other commands. Bind this role to the operators, too.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -242,4 +242,11 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [create, patch, delete]
+  # The commands reach the admin port of a Pod. `signpost diagnose` also needs pods/exec, which could reveal the Pod's keys.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [get, list]
+  - apiGroups: [""]
+    resources: [pods/portforward]
+    verbs: [get, create]
 {{- end }}

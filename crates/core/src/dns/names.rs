@@ -105,6 +105,13 @@ impl Name {
         }
         rest == &*zone.0
     }
+
+    /// Replaces the suffix `from` by `to`, as a DNAME record does. Returns `None` if the name is not at or below `from`, or
+    /// if the result is too long.
+    pub fn replace_suffix(&self, from: &Name, to: &Name) -> Option<Name> {
+        let labels = self.0.strip_suffix(from.as_wire()).filter(|_| self.is_at_or_below(from))?;
+        Name::from_wire(&[labels, to.as_wire()].concat()).ok()
+    }
 }
 
 fn push_label(wire: &mut Vec<u8>, label: &[u8]) -> Result<(), NameError> {

@@ -165,8 +165,10 @@ pub enum Reason {
     UnexposedGateway(GatewayKey),
     #[error("the Service belongs to a gateway, so the routes and Ingresses with this name decide")]
     ServiceOfGateway,
-    #[error("this namespace of this cluster may not claim the name; add a rule to `claims` of the zone {zone}")]
-    ClaimNotAllowed { zone: String },
+    #[error(
+        "this namespace of this cluster may not claim the name; add a rule to `claims` of the zone {zone} (`{rule}`)"
+    )]
+    ClaimNotAllowed { zone: String, rule: String },
     #[error("the wildcard covers {suffix}, which `claims` reserves for other namespaces or clusters")]
     CoversReserved { suffix: String },
     #[error("the name belongs to the older {owner} in {cluster}, which is in another namespace")]

@@ -11,7 +11,7 @@ const MAX_CLAIM_RULES: usize = 1024;
 /// Rule that permits routes of certain namespaces and clusters to publish (claim) a host name and all names below it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClaimRule {
-    /// Domain that the rule covers, together with all names below it. It is at or below the zone's apex.
+    /// Domain that the rule covers, together with all names below it. It is at or below the zone's apex or `domain`.
     pub suffix: Name,
     /// True if the rule is written `$namespace.SUFFIX`: the namespace `shop` then only gets `shop.SUFFIX` and names below.
     pub per_namespace: bool,
@@ -116,7 +116,9 @@ fn parse_suffix(text: &str, zone: &Name) -> Result<(Name, bool), String> {
 /// Rules with `$namespace` are left out of this additional check for wildcards.
 pub fn check_claim(rules: &[ClaimRule], zone: &Name, name: &Name, claimant: Claimant<'_>) -> Result<(), Reason> {
     if !is_allowed(rules, name, claimant) {
-        return Err(Reason::ClaimNotAllowed { zone: zone.to_string() });
+        let suffix = name.to_string().trim_matches(['*', '.']).to_owned();
+        let rule = format!("{{suffix: {suffix}, namespaces: [{}]}}", claimant.namespace);
+        return Err(Reason::ClaimNotAllowed { zone: zone.to_string(), rule });
     }
     let Some(parent) = name.parent().filter(|_| name.labels().next() == Some(b"*")) else { return Ok(()) };
     let mut below = rules.iter().filter(|rule| rule.suffix != parent && rule.suffix.is_at_or_below(&parent));
@@ -156,7 +158,7 @@ mod tests {
             rule("pay.apps.example.com", &["pay"], &[]),
         ];
         let zone = Name::parse("example.com").unwrap();
-        let refused = Err(Reason::ClaimNotAllowed { zone: zone.to_string() });
+        let refused = Err(Reason::ClaimNotAllowed { zone: zone.to_string(), rule: String::new() });
         let reserved = Err(Reason::CoversReserved { suffix: rules[4].suffix.to_string() });
         for (name, cluster, namespace, expected) in [
             ("shop.example.com", "a", "shop", &Ok(())),
@@ -176,7 +178,11 @@ mod tests {
             let [cluster, namespace] = [cluster, namespace].map(|text| Label::parse(text).unwrap());
             let claimant = Claimant { cluster: &cluster, namespace: &namespace };
             let result = check_claim(&rules, &zone, &Name::parse(name).unwrap(), claimant);
-            assert_eq!(result, *expected, "{name} from {namespace} in {cluster}");
+            let mut expected = expected.clone();
+            if let Err(Reason::ClaimNotAllowed { rule, .. }) = &mut expected {
+                *rule = format!("{{suffix: {}, namespaces: [{namespace}]}}", name.trim_start_matches("*."));
+            }
+            assert_eq!(result, expected, "{name} from {namespace} in {cluster}");
         }
     }
 }

@@ -363,9 +363,9 @@ impl Config {
         self.zones_with(key).map(|zone| zone.return_after_of(key)).max().unwrap_or_default()
     }
 
-    /// Returns the zones that can have a service or host name. A host name is only in the closest enclosing zone.
+    /// Returns the zones that can have a service or host name. A host name is in at most one.
     pub fn zones_with<'a>(&'a self, key: &'a FederatedKey) -> impl Iterator<Item = &'a ZoneConfig> {
-        let of_host = key.as_host().and_then(|host| self.zone_of(host));
+        let of_host = key.as_host().and_then(|host| self.host_zone(host));
         self.zones.iter().filter(move |zone| match zone.schema {
             Schema::Federation | Schema::Mcs => key.as_service().is_some(),
             Schema::Hosts => of_host.is_some_and(|own| own.name == zone.name),
@@ -446,6 +446,11 @@ impl Config {
     /// Returns the configured zone with the longest name that contains `host`, even if that zone serves no host names.
     pub fn zone_of(&self, host: &HostName) -> Option<&ZoneConfig> {
         self.closest_zone(&Name::parse(host.as_str()).ok()?)
+    }
+
+    /// Returns the zone that publishes a route's host name.
+    pub fn host_zone(&self, host: &HostName) -> Option<&ZoneConfig> {
+        ZoneConfig::position_for(&self.zones, host).map(|at| &self.zones[at])
     }
 
     /// Returns the closest enclosing zone of a name.

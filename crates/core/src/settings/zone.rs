@@ -22,12 +22,17 @@ const TTLS: RangeInclusive<u64> = 5..=86_400;
 const RETURN_TIMES: RangeInclusive<u64> = 0..=86_400;
 /// Longest fixed label below the apex of a Multi-Cluster Services zone. The zone's name must leave room for it.
 const LONGEST_MCS_LABEL: &[u8] = b"dns-version";
+/// Label that replaces `*` in the target of a CNAME record. The underscore keeps routes from claiming this name.
+const WILDCARD_TARGET: &str = "any_name";
 
 /// DNS zone that this server is authoritative for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZoneConfig {
     pub name: Name,
     pub schema: Schema,
+    /// Domain of the routes' host names, if it is not the zone itself. `shop.DOMAIN` is then served as `shop.ZONE`, to which
+    /// a CNAME record on other name servers leads.
+    pub domain: Option<Name>,
     /// Path of the zone file, which contains SOA, NS and other records that do not come from clusters. `None`: SOA and NS
     /// records are [generated](super::Config::generated_zone_file).
     pub file: Option<PathBuf>,
@@ -163,6 +168,37 @@ impl Schema {
 }
 
 impl ZoneConfig {
+    /// Returns the position of the zone that publishes a route's host name. That is the closest enclosing zone, or without
+    /// one, the zone with the closest `domain`.
+    pub(crate) fn position_for(zones: &[ZoneConfig], host: &HostName) -> Option<usize> {
+        let name = Name::parse(host.as_str()).ok()?;
+        let closest = |suffix: fn(&ZoneConfig) -> &Name| {
+            let enclosing = zones.iter().enumerate().filter(|(_, zone)| name.is_at_or_below(suffix(zone)));
+            enclosing.max_by_key(|(_, zone)| suffix(zone).as_wire().len())
+        };
+        match closest(|zone| &zone.name) {
+            Some((at, zone)) => (zone.schema == Schema::Hosts && zone.domain.is_none()).then_some(at),
+            None => closest(ZoneConfig::host_domain).map(|(at, _)| at),
+        }
+    }
+
+    /// Returns the domain that contains the host names of this zone's routes.
+    pub fn host_domain(&self) -> &Name {
+        self.domain.as_ref().unwrap_or(&self.name)
+    }
+
+    /// Returns the name in this zone that has the records of a route's host name.
+    pub fn owner_of(&self, host: &HostName) -> Option<Name> {
+        Name::parse(host.as_str()).ok()?.replace_suffix(self.host_domain(), &self.name)
+    }
+
+    /// Returns the CNAME record that leads from a host name to this zone. Returns `None` if the name needs none, or if it is
+    /// the domain itself, which usually cannot have one.
+    pub fn alias_record(&self, host: &HostName) -> Option<String> {
+        let owner = self.owner_of(host).filter(|owner| self.domain.is_some() && *owner != self.name)?;
+        Some(format!("{host}. CNAME {}", owner.to_string().replace('*', WILDCARD_TARGET)))
+    }
+
     /// Returns the order that applies to a service or host name; `None`: all clusters are one group.
     pub fn order_of(&self, key: &FederatedKey) -> Option<&TrafficOrder> {
         self.services.get(key).and_then(|service| service.order.as_ref()).or(self.order.as_ref())
@@ -202,14 +238,16 @@ impl ZoneConfig {
     /// Reads the section `zones`.
     pub(super) fn read_all(at: &Key<'_>, clusters: &ClusterNames<'_>) -> Vec<ZoneConfig> {
         let (mut zones, mut names) = (Vec::new(), HashMap::new());
-        for at in at.list(MAX_ZONES, "zones") {
-            let zone = ZoneConfig::read(&at, clusters);
+        let entries = at.list(MAX_ZONES, "zones");
+        for at in &entries {
+            let zone = ZoneConfig::read(at, clusters);
             if let Some(first) = earlier_use(&mut names, zone.name.clone(), &at.path) {
                 let is_valid = zone.name.label_count() > 0;
                 at.key("name").report_if(is_valid, format!("the zone {} is listed twice, first as {first}", zone.name));
             }
             zones.push(zone);
         }
+        check_domains(&entries, &zones);
         at.report_if(zones.is_empty(), "at least one zone is needed");
         // The schema `mcs` takes two places in the table of zones.
         let count = zones.len() + zones.iter().filter(|zone| zone.schema == Schema::Mcs).count();
@@ -228,6 +266,7 @@ impl ZoneConfig {
         // The MCS DNS specification requires a record for each ready endpoint, whatever the families of other endpoints.
         let families = if schema == Mcs { FamilyRule::Any } else { FamilyRule::Common };
         let modes = Modes::read(at, Modes::DEFAULT);
+        let domain = at.key("domain").parse(zone_name);
         let mut zone = ZoneConfig {
             schema,
             file: at.key("file").checked_path(PathKind::ReadableFile, "the zone file"),
@@ -250,7 +289,7 @@ impl ZoneConfig {
             clients: ClientRule::read_all(&at.key("clients"), clusters).unwrap_or_default(),
             return_after: read_return_after(at).unwrap_or_default(),
             services: HashMap::new(),
-            claims: ClaimRule::read_all(&at.key("claims"), &name, schema == Hosts, clusters),
+            claims: ClaimRule::read_all(&at.key("claims"), domain.as_ref().unwrap_or(&name), schema == Hosts, clusters),
             ingress_classes: read_classes(&at.key("ingressClasses")),
             gateway_classes: read_classes(&at.key("gatewayClasses")),
             probe: at
@@ -260,6 +299,7 @@ impl ZoneConfig {
             acme_challenges: at.key("acmeChallenges").parse(|text| acme_domain(text, &name)),
             accepts_updates: false,
             dnssec: at.key("dnssec").if_set().and_then(|at| DnssecConfig::read(&at, &name)),
+            domain,
             name,
         };
         zone.services = zone.read_services(&at.key("services"), modes, clusters);
@@ -280,7 +320,7 @@ impl ZoneConfig {
         if self.schema == Schema::Mcs && self.name.child(LONGEST_MCS_LABEL).is_err() {
             at.key("name").report(is_not(&self.name.to_string(), &format!("a zone name: {}", NameError::LongName)));
         }
-        for name in ["ingressClasses", "gatewayClasses", "probe"] {
+        for name in ["domain", "ingressClasses", "gatewayClasses", "probe"] {
             let is_misplaced = self.schema != Schema::Hosts && at.key(name).is_set();
             at.key(name).report_if(is_misplaced, format_args!("`{name}` needs the schema `hosts`"));
         }
@@ -340,7 +380,7 @@ impl ZoneConfig {
                 return None;
             }
             require("host");
-            return host.parse(|text| host_in_zone(text, &self.name)).map(FederatedKey::Host);
+            return host.parse(|text| host_in_zone(text, self.host_domain())).map(FederatedKey::Host);
         }
         if host.text().is_some() {
             host.report("`host` needs the schema `hosts`");
@@ -392,6 +432,21 @@ impl BalancerNameMode {
             "`cname` needs the schema `federation` or `hosts`: names of other schemas cannot be aliases",
         );
         Some(mode)
+    }
+}
+
+/// Reports each `domain` whose host names would all belong to another zone.
+fn check_domains(entries: &[Key<'_>], zones: &[ZoneConfig]) {
+    let mut used = HashMap::new();
+    for (at, domain) in entries.iter().zip(zones).filter_map(|(at, zone)| Some((at, zone.domain.as_ref()?))) {
+        let mut valid_names = zones.iter().map(|zone| &zone.name).filter(|name| name.label_count() > 0);
+        if let Some(zone) = valid_names.find(|name| domain.is_at_or_below(name)) {
+            at.key("domain").report(format!(
+                "{domain} is in the zone {zone}, but `domain` is for names on other name servers; use it as the `name` of a zone"
+            ));
+        } else if let Some(first) = earlier_use(&mut used, domain.clone(), &at.path) {
+            at.key("domain").report(format!("the domain {domain} is listed twice, first in {first}"));
+        }
     }
 }
 

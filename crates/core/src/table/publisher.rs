@@ -26,7 +26,7 @@ use crate::dns::zonefile::ZoneData;
 use crate::history::NameState;
 use crate::load::Shedding;
 use crate::model::{ClusterId, FederatedKey, FederatedService, Note, Reason, ServiceKey};
-use crate::settings::Config;
+use crate::settings::{Config, ZoneConfig};
 
 /// Writer of the answer table, which has no other writer.
 ///
@@ -142,7 +142,7 @@ impl Publisher {
         let Publisher { config, table, names, compiler, name, .. } = self;
         let mut notes = service.map(|service| service.notes.clone()).unwrap_or_default();
         let mut exports = Exports::new(service, config);
-        for zone in table.zones_of(key) {
+        for zone in table.zones_of(key, config) {
             let service = match zone.is_mcs() {
                 true => exports.in_mcs(&mut notes),
                 false => exports.in_federation(),
@@ -217,8 +217,8 @@ impl Publisher {
     /// not be in a candidate set.
     fn update_states(&mut self, key: &FederatedKey, change: impl Fn(ClusterId, &mut RuntimeState)) {
         self.record_change(key);
-        let Publisher { table, names, name, entry_buffer, .. } = self;
-        for zone in table.zones_of(key) {
+        let Publisher { config, table, names, name, entry_buffer, .. } = self;
+        for zone in table.zones_of(key, config) {
             if write_owner(name, key, zone).is_err() {
                 // Names that are too long were never added.
                 continue;
@@ -407,7 +407,7 @@ impl Publisher {
             let mut wire = Vec::new();
             write_owner(&mut wire, key, zone).ok().and_then(|()| Name::from_wire(&wire).ok())
         };
-        self.table.zones_of(key).filter_map(name_in).collect()
+        self.table.zones_of(key, &self.config).filter_map(name_in).collect()
     }
 
     pub fn census(&self) -> &Census {
@@ -422,7 +422,7 @@ impl Publisher {
             let entry = map.get(hash_key(&self.table.hasher, zone.key(&wire)), zone.key(&wire))?;
             census.standings(ServiceEntry::new(resolve(map, entry))?).state()
         };
-        self.table.zones_of(key).filter_map(state_in).min()
+        self.table.zones_of(key, &self.config).filter_map(state_in).min()
     }
 
     /// Returns the clusters that have stopped or started serving names since the last call. The first call for a table starts
@@ -458,8 +458,10 @@ impl Publisher {
 
     /// Returns the set of which a name is a member.
     pub fn set_of(&self, name: &FederatedKey) -> Option<&CandidateSet> {
-        let name = Name::parse(name.as_host()?.as_str()).ok()?;
-        let key = self.table.zones.iter().find(|zone| name.is_at_or_below(&zone.apex))?.key(name.as_wire());
+        let host = name.as_host()?;
+        let zone = self.table.zones_of(name, &self.config).next()?;
+        let owner = self.config.zones[zone.config_index].owner_of(host)?;
+        let key = zone.key(owner.as_wire());
         self.names.sets.by_id.get(&SetId::of(self.names.map.get(hash_key(&self.table.hasher, key), key)?)?)
     }
 
@@ -473,15 +475,12 @@ impl Publisher {
 }
 
 impl AnswerTable {
-    /// Returns the zones that publish this service or host name. A host name is only in the closest enclosing zone.
-    fn zones_of(&self, key: &FederatedKey) -> impl Iterator<Item = &Zone> + use<'_> {
-        let host_zone = key.as_host().map(|host| {
-            let name = Name::parse(host.as_str()).expect("a host name is a valid domain name");
-            self.zones.iter().find(|zone| name.is_at_or_below(&zone.apex)).map(|zone| zone.number)
-        });
+    /// Returns the zones that publish this service or host name. A host name is in at most one.
+    fn zones_of<'t>(&'t self, key: &FederatedKey, config: &Config) -> impl Iterator<Item = &'t Zone> + use<'t> {
+        let host_zone = key.as_host().map(|host| ZoneConfig::position_for(&config.zones, host));
         self.zones.iter().filter(move |zone| match host_zone {
             None => zone.has_services(),
-            Some(number) => zone.has_hosts() && number == Some(zone.number),
+            Some(position) => position == Some(zone.config_index),
         })
     }
 }
@@ -490,7 +489,10 @@ impl AnswerTable {
 fn write_owner(wire: &mut Vec<u8>, key: &FederatedKey, zone: &Zone) -> Result<(), NameError> {
     match key {
         FederatedKey::Service(key) => write_service_name(wire, &key.name, &key.namespace, &zone.apex),
-        FederatedKey::Host(host) => Name::parse(host.as_str()).map(|name| name.as_wire().clone_into(wire)),
+        FederatedKey::Host(host) => {
+            let owner = Name::parse(host.as_str())?.replace_suffix(&zone.host_domain, &zone.apex);
+            owner.map(|owner| owner.as_wire().clone_into(wire)).ok_or(NameError::LongName)
+        }
     }
 }
 

@@ -44,7 +44,7 @@ fn static_source(owner: &Name, zone: &Zone) -> Option<NameSource> {
 
 fn generated_source(owner: &Name, zone: &Zone, config: &Config) -> Option<NameSource> {
     if zone.has_hosts() {
-        return Some(NameSource::Generated { key: HostName::parse(&owner.to_string()).ok()?.into(), cluster: None });
+        return Some(NameSource::Generated { key: zone.service_key(zone.key(owner.as_wire()).name)?, cluster: None });
     }
     let labels = owner.labels().take(owner.label_count() - zone.label_count());
     let labels: Option<Vec<Label>> = labels.map(|label| Label::parse(std::str::from_utf8(label).ok()?).ok()).collect();

@@ -59,10 +59,12 @@ pub struct Zone {
     /// True if the zone contains no apex of another zone, so all its names belong to it.
     pub(super) is_innermost: bool,
     /// True if a query for `SERVICE.NAMESPACE.ZONE` needs only one lookup of the service. This holds if the zone serves
-    /// names of this form, contains no other zone, and its zone file cannot override them.
+    /// names of this form, and its zone file cannot override them. Other zones may take the place of whole namespaces.
     pub(super) allows_fast_path: bool,
     /// Name of the configured zone, which owns the SOA record. It differs from `apex` only if the apex is `svc.ZONE`.
     name: Name,
+    /// [Domain](settings::ZoneConfig::host_domain) of the routes' host names.
+    pub(super) host_domain: Name,
     schema: ZoneSchema,
     pub(crate) policy: ServicePolicy,
     /// Prepared A record, without the address, for answers at the names of services.
@@ -228,6 +230,7 @@ impl Zone {
             is_innermost: false,
             allows_fast_path: false,
             name: config.name.clone(),
+            host_domain: config.host_domain().clone(),
             schema,
             policy: ServicePolicy {
                 ttl: config.ttl,
@@ -332,7 +335,7 @@ impl Zone {
     /// Returns the Service or host name that has these labels before the apex, in wire form.
     pub(crate) fn service_key(&self, labels: &[u8]) -> Option<FederatedKey> {
         if self.has_hosts() {
-            let name = Name::from_wire(&[labels, self.apex.as_wire()].concat()).ok()?;
+            let name = Name::from_wire(&[labels, self.host_domain.as_wire()].concat()).ok()?;
             return HostName::parse(&name.to_string()).ok().map(FederatedKey::Host);
         }
         let mut labels = NameLabels::new(labels).map(Label::from_valid);
@@ -365,8 +368,17 @@ impl Zone {
     pub(super) fn set_position(&mut self, before: &[Zone]) {
         // Validation allows at most 256 zones.
         self.number = before.len() as u8;
-        self.is_innermost = !before.iter().any(|zone| zone.apex.is_at_or_below(&self.apex));
-        self.allows_fast_path = self.is_innermost && self.schema == ZoneSchema::Federation && !self.has_deep_names;
+        let nested =
+            Vec::from_iter(before.iter().map(|zone| &zone.apex).filter(|apex| apex.is_at_or_below(&self.apex)));
+        self.is_innermost = nested.is_empty();
+        let is_shallow = |name: &Name| name.label_count() <= self.label_count + 1;
+        // Queries for names in a nested zone go to that zone, so its delegation overrides nothing here.
+        let is_harmless = |name: Name, node: &ZoneNode| {
+            is_shallow(&name) && node.kind == NodeKind::Plain || nested.iter().any(|apex| name.is_at_or_below(apex))
+        };
+        self.allows_fast_path = self.schema == ZoneSchema::Federation
+            && nested.iter().copied().all(is_shallow)
+            && self.nodes.iter().all(|(wire, node)| Name::from_wire(wire).is_ok_and(|name| is_harmless(name, node)));
     }
 
     /// Reports whether a query for `SERVICE.NAMESPACE.ZONE` can be answered without searching the zone file or other zones.

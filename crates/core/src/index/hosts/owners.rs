@@ -21,7 +21,7 @@ use crate::model::{
     ClusterId, FederatedService, Gateway, Grade, HostName, Label, NameProfile, Note, Reason, Route, RouteKind,
     sorted_unique,
 };
-use crate::settings::{Claimant, Config, IngressRanges, Namespaces, Schema, ZoneConfig, check_claim};
+use crate::settings::{Claimant, Config, IngressRanges, Namespaces, ZoneConfig, check_claim};
 
 /// Maximum number of notes (explanations of ignored routes or addresses) that are reported for one host name.
 const MAX_NOTES: usize = 20;
@@ -129,16 +129,19 @@ impl HostRules {
         notes: &mut Vec<Note>,
     ) -> Option<&ZoneConfig> {
         let name = Name::parse(host.as_str()).expect("a host name is a valid domain name");
-        let zones = self.zones.iter().filter(|zone| name.is_at_or_below(&zone.name));
-        let zone = zones.max_by_key(|zone| zone.name.as_wire().len()).filter(|zone| zone.schema == Schema::Hosts);
+        let zone = ZoneConfig::position_for(&self.zones, host).map(|at| &self.zones[at]);
         let mut refused = Vec::new();
         claims.retain_mut(|claim| {
-            let reason = zone.map_or(Some(Reason::OutsideZones), |zone| {
-                claim.remove_excluded(host, zone).or_else(|| {
+            let reason = match zone {
+                _ if claim.route.annotations.excludes(host) => {
+                    Some(Reason::Excluded { object: claim.route.key.to_string() })
+                }
+                None => Some(Reason::OutsideZones),
+                Some(zone) => claim.remove_excluded(host, zone).or_else(|| {
                     let (cluster, namespace) = (&self.clusters[claim.cluster.index()].name, &claim.route.key.namespace);
                     check_claim(&zone.claims, &zone.name, &name, Claimant { cluster, namespace }).err()
-                })
-            });
+                }),
+            };
             reason.map(|reason| refused.push((claim.has_backends, claim.note(reason)))).is_none()
         });
         self.remove_gateway_services(host, claims, notes);
@@ -231,9 +234,6 @@ impl Claim<'_> {
         let is_listed = |classes: &Option<Vec<Arc<str>>>, class: &Option<Arc<str>>| {
             classes.as_ref().is_none_or(|classes| class.as_ref().is_some_and(|class| classes.contains(class)))
         };
-        if route.annotations.excludes(host) {
-            return Some(Reason::Excluded { object: route.key.to_string() });
-        }
         if route.key.kind == RouteKind::Ingress && !is_listed(&zone.ingress_classes, &route.class) {
             return Some(Reason::OtherClass { object: route.key.to_string(), key: "ingressClasses" });
         }

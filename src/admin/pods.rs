@@ -1,0 +1,206 @@
+//! Access to the instances that run in the chart's pods, through the user's kubectl.
+//!
+//! The chart's NetworkPolicy keeps the API server's proxy from the admin port, but never applies to port forwarding.
+
+use std::fmt;
+use std::io::{self, BufRead, BufReader};
+use std::net::SocketAddr;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Signal, set_parent_process_death_signal};
+use serde_json::Value;
+use signpost_core::model::Label;
+
+use super::client::Server;
+
+/// Values of the label `app.kubernetes.io/component`, in the order in which their pods are tried.
+const COMPONENTS: [&str; 3] = ["public", "stub", "publish"];
+/// Maximum number of pods that are tried in one cluster.
+const MAX_PODS: usize = 3;
+/// Time limit for kubectl to start forwarding.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Places where a command looks for an instance.
+#[derive(Debug)]
+pub struct PodSearch {
+    /// Contexts in the order in which they are tried.
+    pub contexts: Vec<UserContext>,
+    pub namespace: Label,
+    /// True if the command needs the internal view of the pod's cluster.
+    pub prefers_stub: bool,
+}
+
+/// Context in the user's kubeconfig.
+#[derive(Debug, Clone)]
+pub struct UserContext {
+    /// Path of the kubeconfig; `None`: kubectl's default.
+    pub file: Option<PathBuf>,
+    pub name: String,
+    /// Zones of which an instance must have one, because a guessed context can lead to another federation. Empty: any.
+    pub zones: Vec<String>,
+}
+
+/// Running pod of the chart.
+#[derive(Debug, Clone)]
+pub struct InstancePod {
+    context: UserContext,
+    namespace: Label,
+    name: String,
+    is_ready: bool,
+}
+
+/// Process that forwards a local port to a pod's admin port. Dropping it ends the process.
+pub struct PortForward {
+    pub pod: InstancePod,
+    pub address: SocketAddr,
+    child: Child,
+}
+
+impl PodSearch {
+    /// Connects to the first pod that answers. Standard error shows this pod, and why earlier places were skipped.
+    pub fn connect(&self) -> Result<PortForward, String> {
+        if self.contexts.is_empty() {
+            return Err(
+                "the kubeconfig cannot be read, or has no current context: use --kubeconfig or --context".to_owned()
+            );
+        }
+        let try_pod = |pod: &InstancePod| pod.connect().map_err(|error| eprintln!("skipping {pod}: {error}")).ok();
+        // Pods that are not ready come after all clusters, because their nodes may be dead.
+        let mut unready = Vec::new();
+        let ready = self.contexts.iter().find_map(|context| {
+            let pods = self.list(context).map_err(|error| eprintln!("skipping the context {}: {error}", context.name));
+            let (ready, others): (Vec<_>, Vec<_>) = pods.ok()?.into_iter().partition(|pod| pod.is_ready);
+            unready.extend(others);
+            ready.iter().find_map(try_pod)
+        });
+        let forward = ready.or_else(|| unready.iter().find_map(try_pod));
+        let forward = forward.ok_or("no pod of Signpost answers: select a cluster with --context and --namespace")?;
+        eprintln!("using {}", forward.pod);
+        Ok(forward)
+    }
+
+    /// Returns the running pods in a cluster, the best one first.
+    fn list(&self, context: &UserContext) -> Result<Vec<InstancePod>, String> {
+        let namespace = &self.namespace;
+        // With a path, kubectl omits the discovery, whose retries would multiply the wait for a dead API server.
+        let path = format!("/api/v1/namespaces/{namespace}/pods?labelSelector=app.kubernetes.io/name%3Dsignpost");
+        let output = context.kubectl(&["get", "--request-timeout=10s", "--raw", &path]).output().map_err(cannot_run)?;
+        let list: Value = serde_json::from_slice(&output.stdout)
+            .map_err(|_| "kubectl cannot list the pods; it needs the API server and the role signpost-operator")?;
+        let ranked = |pod: &Value| {
+            let (metadata, status) = (&pod["metadata"], &pod["status"]);
+            let component = &metadata["labels"]["app.kubernetes.io/component"];
+            let rank =
+                COMPONENTS.iter().position(|known| component == known).filter(|_| status["phase"] == "Running")?;
+            let is_ready = metadata["deletionTimestamp"].is_null()
+                && items(&status["conditions"]).any(|one| one["type"] == "Ready" && one["status"] == "True");
+            let (context, namespace, name) =
+                (context.clone(), namespace.clone(), metadata["name"].as_str()?.to_owned());
+            let rank = (!is_ready, self.prefers_stub && component != "stub", rank);
+            Some((rank, InstancePod { context, namespace, name, is_ready }))
+        };
+        let mut pods = Vec::from_iter(items(&list["items"]).filter_map(ranked));
+        if pods.is_empty() {
+            return Err(format!("no pod of Signpost runs in the namespace {namespace}"));
+        }
+        pods.sort_by_key(|(rank, _)| *rank);
+        Ok(pods.into_iter().take(MAX_PODS).map(|(_, pod)| pod).collect())
+    }
+}
+
+impl UserContext {
+    /// Returns a call of kubectl that ends with the calling thread, even if a signal kills this program. It writes to the
+    /// user's standard error, where a credential plugin may ask for a login.
+    #[allow(unsafe_code, reason = "`Command` has no safe way to end the child with its parent")]
+    fn kubectl(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new("kubectl");
+        if let Some(file) = &self.file {
+            command.arg("--kubeconfig").arg(file);
+        }
+        command.args(["--context", &self.name]).args(arguments).stdin(Stdio::inherit()).stderr(Stdio::inherit());
+        // SAFETY: a single system call is safe between fork and exec.
+        unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
+        command
+    }
+}
+
+impl InstancePod {
+    /// Runs Signpost in the pod, and returns its standard output whatever its exit code is.
+    pub fn run(&self, arguments: &[String]) -> Result<Vec<u8>, String> {
+        let output = self.kubectl("exec").args(["--container=signpost", "--", "/signpost"]).args(arguments).output();
+        Ok(output.map_err(cannot_run)?.stdout)
+    }
+
+    fn kubectl(&self, verb: &str) -> Command {
+        self.context.kubectl(&["--namespace", self.namespace.as_str(), verb, &format!("pod/{}", self.name)])
+    }
+
+    /// Forwards a port, and checks that an instance of the expected federation answers there.
+    fn connect(&self) -> Result<PortForward, String> {
+        let forward = self.forward()?;
+        let outline = Server::at(Some(forward.address), None).json::<Value>("/outline", ());
+        let outline = outline.map_err(|_| "its admin port does not answer")?;
+        let expected = &self.context.zones;
+        match expected.is_empty()
+            || items(&outline["zones"]).any(|zone| expected.iter().any(|name| zone["name"] == *name))
+        {
+            true => Ok(forward),
+            false => Err("it serves no zone of the configuration file".to_owned()),
+        }
+    }
+
+    fn forward(&self) -> Result<PortForward, String> {
+        let (reader, writer) = io::pipe().map_err(cannot_run)?;
+        let child = self
+            .kubectl("port-forward")
+            .args(["--address=127.0.0.1", ":admin"])
+            .stdin(Stdio::null())
+            .stdout(writer.try_clone().map_err(cannot_run)?)
+            .stderr(writer)
+            .spawn()
+            .map_err(cannot_run)?;
+        let mut forward = PortForward { pod: self.clone(), address: ([0; 4], 0).into(), child };
+        let (sender, lines) = mpsc::channel();
+        // The thread ends with kubectl, which prints a line for each connection and would block on a full pipe.
+        let read =
+            move || BufReader::new(reader).lines().map_while(Result::ok).for_each(|line| drop(sender.send(line)));
+        thread::Builder::new().name("kubectl".to_owned()).spawn(read).map_err(cannot_run)?;
+        let (start, mut last) = (Instant::now(), format!("no response within {FORWARD_TIMEOUT:?}"));
+        while let Ok(line) = lines.recv_timeout(FORWARD_TIMEOUT.saturating_sub(start.elapsed())) {
+            if let Some(address) =
+                line.strip_prefix("Forwarding from ").and_then(|rest| rest.split(' ').next()?.parse().ok())
+            {
+                forward.address = address;
+                return Ok(forward);
+            }
+            last = line;
+        }
+        Err(format!("kubectl port-forward: {last}"))
+    }
+}
+
+impl fmt::Display for InstancePod {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the pod {}/{} in the context {}", self.namespace, self.name, self.context.name)
+    }
+}
+
+impl Drop for PortForward {
+    fn drop(&mut self) {
+        // kubectl may have ended already.
+        let _ = self.child.kill().and_then(|()| self.child.wait());
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn cannot_run(error: io::Error) -> String {
+    format!("cannot run kubectl ({error}): install it in a directory of PATH")
+}
