@@ -463,6 +463,9 @@ location:
     - # Required. Path of the file. An address gets the first location that applies: region by autonomous
       # system, region by country, coordinates in the database, region by continent.
       file: example.mmdb
+      # URL from which the server downloads the file when it is missing or a week old, also with gzip. {month} stands
+      # for the current month, as in 2026-01. After a failure, the last file stays in use. Default: null.
+      url: null
       # Region by autonomous system number. Default: none.
       autonomousSystems:
         "64500": eu-west-1

@@ -56,10 +56,10 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create accounts in your clusters, and write a configuration for them.
+    /// Write signpost.yaml, and install Signpost in your clusters with Helm.
     ///
-    /// Shows its plan and asks before it changes anything. A second run completes an interrupted one, or adds the clusters
-    /// of further --context options. The accounts may only read, and their tokens do not expire.
+    /// Shows its plan and asks before it changes anything. Run it again to apply a changed file, to complete an interrupted
+    /// run, or to add the clusters of further --context options. With --local, it prepares a server on this machine instead.
     Init(init::InitArgs),
     /// Serve DNS until SIGTERM or SIGINT.
     ///
@@ -73,6 +73,9 @@ enum Command {
         config: ConfigFile,
         #[command(flatten)]
         selection: ContextSelection,
+        /// Reload the configuration when its file changes.
+        #[arg(long)]
+        watch: bool,
         #[command(flatten)]
         logging: LogArgs,
     },
@@ -86,6 +89,9 @@ enum Command {
         /// Read the clusters and print the objects, without probes and without writing anything.
         #[arg(long)]
         dry_run: bool,
+        /// Reload the configuration when its file changes.
+        #[arg(long)]
+        watch: bool,
         #[command(flatten)]
         logging: LogArgs,
     },
@@ -219,7 +225,7 @@ enum Command {
     Keys(keys::KeysArgs),
     /// Write a kubeconfig for one of the service accounts in config/rbac.
     ///
-    /// `signpost init` does this for the account that reads a cluster. Voters, the federation and registered clusters need
+    /// `signpost init --local` does this for the account that reads a cluster. Voters, the federation and registered clusters need
     /// further kubeconfigs. Only the owner can read the file.
     Kubeconfig(init::KubeconfigArgs),
     /// Print the completions for a shell.
@@ -328,17 +334,17 @@ pub fn main() -> ExitCode {
 fn run(command: Command) -> Result<ExitCode, String> {
     let text = match command {
         Command::Init(arguments) => init::run(&arguments),
-        Command::Serve { config, selection, logging } => {
+        Command::Serve { config, selection, watch, logging } => {
             let origin = if selection.is_empty() { ConfigOrigin::File(config.path()?) } else { selection.trial()? };
-            return run_logged(&logging, || daemon::serve(origin));
+            return run_logged(&logging, || daemon::serve(origin, watch));
         }
-        Command::Publish { config, dry_run: false, logging } => {
+        Command::Publish { config, dry_run: false, watch, logging } => {
             let origin = ConfigOrigin::Publish(config.path()?);
-            return run_logged(&logging, || daemon::serve(origin));
+            return run_logged(&logging, || daemon::serve(origin, watch));
         }
-        Command::Publish { config, dry_run: true, logging } => {
+        Command::Publish { config, dry_run: true, logging, .. } => {
             start_logging(logging.log_format, if logging.log == "info" { "warn" } else { &logging.log })?;
-            daemon::serve(ConfigOrigin::DryRun(config.path()?))
+            daemon::serve(ConfigOrigin::DryRun(config.path()?), false)
                 .map(|()| String::new())
                 .map_err(|error| error.to_string())
         }

@@ -3,6 +3,8 @@
 //! Every task is joined here. The first task that ends unexpectedly stops the process, and the error contains
 //! its name.
 
+mod config_watch;
+mod downloads;
 mod driver;
 mod key_files;
 mod loaded_config;
@@ -21,6 +23,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use config_watch::ConfigWatch;
 pub use driver::{ClusterHandle, Driver, DriverStatus, MAX_QUEUED_UPDATES};
 use futures::FutureExt;
 pub use loaded_config::LoadedConfig;
@@ -32,7 +35,6 @@ use reload::prepare_secrets;
 use sd_notify::NotifyState;
 use signals::Signals;
 use signpost_core::answer::Transport;
-use signpost_core::dns::zonefile::ZoneFileError;
 use signpost_core::memory;
 use signpost_core::settings::{Config, Listener};
 use signpost_core::table::Publisher;
@@ -84,8 +86,7 @@ const DISCOVERY_DELAY: Duration = Duration::from_secs(1);
 pub enum DaemonError {
     #[error("{0}")]
     Config(ConfigErrors),
-    #[error("{0}")]
-    ZoneFile(ZoneFileError),
+
     #[error("{0}")]
     Zone(String),
     #[error("{0}")]
@@ -120,8 +121,8 @@ impl From<EndedTask> for DaemonError {
     }
 }
 
-/// Runs the server until SIGTERM or SIGINT.
-pub fn serve(origin: ConfigOrigin) -> Result<(), DaemonError> {
+/// Runs the server until SIGTERM or SIGINT. With `watches`, a change of the configuration file causes a reload.
+pub fn serve(origin: ConfigOrigin, watches: bool) -> Result<(), DaemonError> {
     let activated = ActivatedSockets::from_environment().map_err(DaemonError::Activation)?;
     memory::coalesce_freed_memory();
     crate::pacing::enable();
@@ -130,11 +131,12 @@ pub fn serve(origin: ConfigOrigin) -> Result<(), DaemonError> {
     let result = runtime.block_on(async {
         // Installed first, so that no SIGTERM during the start is lost.
         let mut signals = Signals::new().map_err(DaemonError::Signals)?;
+        let watch = ConfigWatch::new(origin.file().filter(|_| watches));
         let mut daemon = tokio::select! {
             daemon = Daemon::start(origin, activated) => daemon?,
             () = signals.shutdown.recv() => return Ok(()),
         };
-        let result = daemon.run(&mut signals).await;
+        let result = daemon.run(&mut signals, watch).await;
         if result.is_ok() {
             daemon.wait_lame_duck_period(&mut signals).await;
         }
@@ -192,6 +194,7 @@ impl Daemon {
         let reloads = Arc::new(ReloadLog::new(&origin));
         let loaded = LoadedConfig::load_with(&origin, |config| {
             restore_registrations(config, &registrations);
+            downloads::fetch_missing(config);
         })?;
         loaded.log_warnings();
         let LoadedConfig { config, zones, geo_map, location_files, certificates } = loaded;
@@ -248,6 +251,10 @@ impl Daemon {
         sources.start(&mut tasks, prepared, &config, driver.handles());
         let stopped_driver = start_driver(&mut tasks, driver, queue);
         tasks.start(TaskName::History, |stop| history.run(stop));
+        tasks.start_endless(
+            TaskName::Downloads,
+            downloads::follow(admin_state.config.clone(), admin_state.metrics.clone()),
+        );
         tasks.start_endless(TaskName::Acme, acme.run(acme_sockets, driver_status.acme_updates.clone()));
         let inputs =
             publish::Inputs { server: admin_state.clone(), reader, changes: driver_status.changed_services.clone() };
@@ -445,7 +452,7 @@ fn add_driver_metrics(metrics: &Metrics, status: Arc<DriverStatus>, registration
 /// Main loop of the running server.
 impl Daemon {
     /// Runs until a signal ends the process (`Ok`), or until a task ends by itself.
-    async fn run(&mut self, signals: &mut Signals) -> Result<(), DaemonError> {
+    async fn run(&mut self, signals: &mut Signals, mut watch: ConfigWatch) -> Result<(), DaemonError> {
         let mut checks = tokio::time::interval(rate_limit::CHECK_INTERVAL);
         loop {
             // Registered before the check, so that a cluster that syncs in between is not missed.
@@ -453,9 +460,16 @@ impl Daemon {
             let synced = status.synced.notified();
             self.start_if_synced().await?;
             let sync_deadline = self.sync_deadline;
+            let has_failed = self.admin_state.reloads.status().error.is_some();
+            let reload = async {
+                tokio::select! {
+                    _ = signals.hangup.recv() => {}
+                    () = watch.next(has_failed) => {}
+                }
+            };
             tokio::select! {
                 () = signals.shutdown.recv() => return Ok(()),
-                _ = signals.hangup.recv() => {
+                () = reload => {
                     let prepared = tokio::select! {
                         prepared = self.prepare_reload() => prepared,
                         () = signals.shutdown.recv() => return Ok(()),

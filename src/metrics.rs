@@ -31,6 +31,8 @@ pub struct Metrics {
     pub config_reloads: Counters<ReloadResult>,
     /// Reloads of changed location files.
     pub location_reloads: Counters<ReloadResult>,
+    /// Downloads of location databases after the start.
+    pub location_downloads: Counters<ReloadResult>,
     /// Reloads of DNSSEC key files. Each read of an invalid file counts.
     pub key_reloads: Counters<ReloadResult>,
     /// Queries that were sampled for the query log.
@@ -438,6 +440,8 @@ impl Metrics {
         scrape.gauge("signpost_location_unreadable_files", help, &[], location.unreadable_files);
         let help = "Reloads of changed location files, by result.";
         self.location_reloads.write(scrape, "signpost_location_reloads_total", "result", help);
+        let help = "Downloads of location databases after the start, by result.";
+        self.location_downloads.write(scrape, "signpost_location_downloads_total", "result", help);
     }
 
     fn write_process(&self, scrape: &mut Scrape) {

@@ -34,7 +34,7 @@ pub use self::federate::{FederateConfig, MemberConfig, SECRET_NAMESPACE};
 pub use self::keys::{KeyFile, PrivateKey, transfer};
 use self::machine::ThisMachine;
 pub use self::pod_hints::PodHints;
-pub use self::zone_file::{load_zone, zone_data};
+pub use self::zone_file::{load_zone, load_zones, zone_data};
 
 /// Configuration file that commands use if no option names another one.
 pub const DEFAULT_FILE: &str = "signpost.yaml";
@@ -70,6 +70,13 @@ pub enum ConfigOrigin {
 }
 
 impl ConfigOrigin {
+    pub fn file(&self) -> Option<&Path> {
+        match self {
+            ConfigOrigin::File(path) | ConfigOrigin::Publish(path) | ConfigOrigin::DryRun(path) => Some(path),
+            ConfigOrigin::Options(_) => None,
+        }
+    }
+
     pub fn load(&self) -> Result<Config, ConfigErrors> {
         match self {
             ConfigOrigin::File(path) => load(path),

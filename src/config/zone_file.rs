@@ -8,6 +8,17 @@ use signpost_core::dns::names::Name;
 use signpost_core::dns::zonefile::{self, ZoneData, ZoneFileError, ZoneFileFault};
 use signpost_core::settings::{Config, ZoneConfig};
 
+/// Returns the static records of all zones in their order, or the first reason why they cannot be served.
+pub fn load_zones(config: &Config) -> Result<Vec<ZoneData>, String> {
+    let zones: Result<Vec<_>, _> = config.zones.iter().map(|zone| zone_data(config, zone)).collect();
+    let zones = zones.map_err(|error| error.to_string())?;
+    if let Some(problem) = zonefile::check_delegations(&zones, &[]).first() {
+        return Err(problem.to_string());
+    }
+    config.zones.iter().zip(&zones).try_for_each(|(zone, data)| super::signing::check_records(zone, data))?;
+    Ok(zones)
+}
+
 /// Returns the static records of a zone: those of its zone file, or else generated ones. This blocks the thread.
 pub fn zone_data(config: &Config, zone: &ZoneConfig) -> Result<ZoneData, ZoneFileError> {
     match &zone.file {

@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use signpost_core::dns::zonefile::{self, ZoneData, ZoneFileError};
+use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::settings::Config;
 use signpost_core::table::GeoMap;
 use tracing::warn;
 
 use super::{DaemonError, LocationFilesReport, read_location_files};
-use crate::config::{ConfigOrigin, signing, zone_data};
+use crate::config::{ConfigOrigin, load_zones, signing};
 use crate::net::Certificates;
 use crate::source::access::digest_kubeconfigs;
 
@@ -39,15 +39,7 @@ impl LoadedConfig {
         complete(&mut config);
         let sources = config.clusters.iter().map(|cluster| &cluster.source);
         config.kubeconfig_digests = digest_kubeconfigs(sources);
-        let zones: Result<Vec<ZoneData>, ZoneFileError> =
-            config.zones.iter().map(|zone| zone_data(&config, zone)).collect();
-        let zones = zones.map_err(DaemonError::ZoneFile)?;
-        if let Some(problem) = zonefile::check_delegations(&zones, &[]).first() {
-            return Err(DaemonError::Zone(problem.to_string()));
-        }
-        for (zone, data) in config.zones.iter().zip(&zones) {
-            signing::check_records(zone, data).map_err(DaemonError::Zone)?;
-        }
+        let zones = load_zones(&config).map_err(DaemonError::Zone)?;
         let certificates = Certificates::load(&config.listeners).map_err(DaemonError::Certificate)?;
         let (geo_map, location_files) = read_location_files(&config);
         Ok(LoadedConfig { config: Arc::new(config), zones: Arc::new(zones), geo_map, location_files, certificates })

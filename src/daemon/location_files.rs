@@ -11,7 +11,8 @@ use std::time::Duration;
 use ipnet::IpNet;
 use signpost_core::location::{
     DatabaseError, GeoCode, GeoLocation, NetworkInfo, PlaceFileError, RecordSample, RoundTrips,
-    cloud_region_coordinates, find_in_database, parse_latency_file, parse_place_file, read_database, sample_records,
+    cloud_region_coordinates, distance_ranks, find_in_database, parse_latency_file, parse_place_file, read_database,
+    sample_records,
 };
 use signpost_core::model::Region;
 use signpost_core::model::count_of;
@@ -32,7 +33,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// 20 million lines.
 const MAX_PLACE_FILE_SIZE: u64 = 1 << 30;
 /// Maximum size of a database in bytes. The largest commercial ones have some hundred million.
-const MAX_DATABASE_SIZE: u64 = 4 << 30;
+pub(super) const MAX_DATABASE_SIZE: u64 = 4 << 30;
 /// Niceness of the thread that reads location files, relative to the process.
 const NICENESS: i32 = 10;
 /// Maximum number of addresses whose location is cached for `explain`.
@@ -57,6 +58,8 @@ pub enum LocationFileError {
     Unreadable { path: PathBuf, error: io::Error },
     #[error("{}: {error}; the file is ignored", path.display())]
     Database { path: PathBuf, error: DatabaseError },
+    #[error("{}: the server has not downloaded this database yet", .0.display())]
+    NotDownloaded(PathBuf),
     #[error("{}: no client gets a location from this database: {}", path.display(), describe_sample(sample))]
     NoLocations { path: PathBuf, sample: RecordSample },
     #[error("`{0}` in `clients` matches no client, because no database in location.databases has {0}")]
@@ -72,9 +75,12 @@ pub enum LocationFileError {
 }
 
 impl LocationFileError {
-    /// Reports whether this is only a warning: the databases are valid, but lack locations or codes.
+    /// Reports whether this is only a warning: a database is still to be downloaded, or lacks locations or codes.
     pub fn is_warning(&self) -> bool {
-        matches!(self, LocationFileError::NoLocations { .. } | LocationFileError::NoCodes(_))
+        matches!(
+            self,
+            LocationFileError::NoLocations { .. } | LocationFileError::NoCodes(_) | LocationFileError::NotDownloaded(_)
+        )
     }
 }
 
@@ -152,21 +158,18 @@ pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
         });
     }
     let mut databases = Vec::new();
-    let needs_codes = config.client_selectors().iter().any(|selector| selector.has_codes());
     for database in &config.location.databases {
         let path = &database.file;
         let layer = match read_limited(path, MAX_DATABASE_SIZE) {
             Ok(bytes) => {
-                let layer = read_database(&bytes, |network| match needs_codes {
-                    true => location_with_codes(network, database),
-                    false => network_location(network, database),
-                });
+                let layer = read_layer(&bytes, database, config);
                 if layer.as_ref().is_ok_and(Vec::is_empty) {
                     let sample = sample_records(&bytes).unwrap_or_default();
                     errors.push(LocationFileError::NoLocations { path: path.clone(), sample });
                 }
                 layer.map_err(|error| LocationFileError::Database { path: path.clone(), error })
             }
+            Err(_) if database.url.is_some() && !path.exists() => Err(LocationFileError::NotDownloaded(path.clone())),
             Err(error) => Err(LocationFileError::Unreadable { path: path.clone(), error }),
         };
         unusable.push(layer.is_err());
@@ -189,6 +192,23 @@ pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
         unreadable_files: unusable.iter().filter(|unusable| **unusable).count() as u64,
     };
     (geo_map, LocationFilesReport { errors, stamps, unusable, sample })
+}
+
+/// Returns the networks of a database. Cities with the same order of the clusters get the coordinates of the first one, so
+/// that their networks can be joined. A database of cities would otherwise need gigabytes.
+fn read_layer(bytes: &[u8], database: &Database, config: &Config) -> Result<GeoLayer, DatabaseError> {
+    let needs_codes = config.client_selectors().iter().any(|selector| selector.has_codes());
+    let (sites, distances, mut first) = (config.cluster_sites(), config.location.region_distances(), HashMap::new());
+    read_database(bytes, |network| {
+        let mut location = match needs_codes {
+            true => location_with_codes(network, database)?,
+            false => network_location(network, database)?,
+        };
+        if let Some(own) = location.coordinates {
+            location.coordinates = Some(*first.entry(distance_ranks(&location, &sites, &distances)).or_insert(own));
+        }
+        Some(location)
+    })
 }
 
 /// Returns a warning for each kind of code that `clients` uses and none of the `databases` has.

@@ -35,6 +35,7 @@ pub enum TaskName {
     Driver,
     History,
     LocationFiles,
+    Downloads,
     Keys,
     Certificates,
     Secrets,
@@ -143,6 +144,7 @@ impl TaskName {
             TaskName::Snapshots => 2,
             TaskName::Driver
             | TaskName::LocationFiles
+            | TaskName::Downloads
             | TaskName::Keys
             | TaskName::Certificates
             | TaskName::Secrets
@@ -166,6 +168,7 @@ impl fmt::Display for TaskName {
             TaskName::Driver => f.write_str("the driver"),
             TaskName::History => f.write_str("the history writer"),
             TaskName::LocationFiles => f.write_str("the watcher of the location files"),
+            TaskName::Downloads => f.write_str("the download of location databases"),
             TaskName::Keys => f.write_str("the watcher of the DNSSEC keys"),
             TaskName::Certificates => f.write_str("the watcher of the certificates"),
             TaskName::Secrets => f.write_str("the watcher of the Secrets in clusterSecrets"),

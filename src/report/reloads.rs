@@ -60,12 +60,7 @@ impl ProcessIdentity {
 impl ReloadLog {
     /// Creates the record. Call it before the configuration is read for the first time.
     pub fn new(origin: &ConfigOrigin) -> ReloadLog {
-        let file = match origin {
-            ConfigOrigin::File(path) | ConfigOrigin::Publish(path) | ConfigOrigin::DryRun(path) => {
-                std::path::absolute(path).ok()
-            }
-            ConfigOrigin::Options(_) => None,
-        };
+        let file = origin.file().and_then(|path| std::path::absolute(path).ok());
         let process = ProcessIdentity::of(std::process::id());
         ReloadLog(Mutex::new(ReloadStatus { process, file, loaded_at: Timestamp::now(), ..ReloadStatus::default() }))
     }

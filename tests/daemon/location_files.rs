@@ -1,13 +1,15 @@
 //! Location files and databases, and their changes while the server runs.
 
 use std::fs;
-use std::net::IpAddr;
+use std::io::Read;
+use std::net::{IpAddr, TcpListener};
+use std::time::UNIX_EPOCH;
 
 use ipnet::IpNet;
 use rustix::process::Signal;
 use signpost_core::location::mmdb_writer as mmdb;
 use signpost_testkit::dig::sorted_addresses;
-use signpost_testkit::{check_equal, wait_for};
+use signpost_testkit::{check_equal, wait_for, web};
 
 use super::server::{DEADLINE, Demo, DemoServer, EXTERNAL, SERVICE};
 use super::startup::run;
@@ -263,4 +265,37 @@ fn an_explanation_names_the_prefix_and_the_source_of_a_location() {
         .expect("the test directory is writable");
     let seen = matched("203.0.113.0/26", false);
     assert_eq!((seen["prefix"].as_str(), seen["source"].as_str()), (Some("203.0.113.0/25"), Some("location.places")));
+}
+
+#[test]
+#[ignore = "needs dig: run `make test`"]
+fn a_database_is_downloaded_and_refreshed_and_survives_failed_downloads() {
+    let (first, second, mut packed) = (database(IOWA, BELGIUM), database(BELGIUM, IOWA), Vec::new());
+    flate2::read::GzEncoder::new(&first[..], flate2::Compression::fast()).read_to_end(&mut packed).expect("gzip");
+    let cut = |file: &[u8]| Some(file[..file.len() - 4].to_vec());
+    // The current month has no file yet.
+    let good = [None, Some(packed.clone()), Some(second.clone())];
+    let mut responses = good.into_iter().chain([cut(&packed), cut(&first), Some(b"<html>".to_vec()), None]);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let url = format!("http://{}/secret-{{month}}", listener.local_addr().expect("an address"));
+    web::serve(listener, move |_| responses.next().flatten());
+
+    let demo = Demo::new();
+    demo.edit_config("{places: []}", &format!("{{databases: [{{url: '{url}', file: cache/cities.mmdb}}]}}"));
+    let file = demo.path().join("config/cache/cities.mmdb");
+    let server = DemoServer::start(demo, &["--watch"]);
+    let answer = || server.external().with(&format!("+subnet={IOWA}")).address_set(SERVICE, "A");
+    assert_eq!(answer(), Ok(american_clusters()), "the first answer has locations");
+
+    fs::File::open(&file).and_then(|file| file.set_modified(UNIX_EPOCH)).expect("the file exists");
+    wait_for_answer(&server, BELGIUM, &american_clusters());
+    for count in 1..=4 {
+        server.demo.edit_config("secret-", "secret--");
+        let failures = || server.metric(r#"signpost_location_downloads_total{result="rejected"}"#);
+        wait_for("a failed download", DEADLINE, || check_equal(failures(), count.into()));
+        assert_eq!(fs::read(&file).ok().as_ref(), Some(&second));
+    }
+    wait_for_answer(&server, BELGIUM, &american_clusters());
+    let count = |text| server.log().iter().filter(|line| line.contains(text)).count();
+    wait_for("warnings without the URL", DEADLINE, || check_equal(["not downloaded", "secret-"].map(count), [4, 0]));
 }

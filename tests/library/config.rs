@@ -398,6 +398,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
             PlaceList::File(dir.join("x.places")),
         ],
         databases: vec![Database {
+            url: None,
             file: dir.join("x.mmdb"),
             autonomous_systems: [(64_500, region("r1"))].into(),
             countries: [("US".to_owned(), region("lab"))].into(),

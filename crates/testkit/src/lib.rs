@@ -32,6 +32,7 @@ pub mod tunnel;
 pub mod validators;
 pub mod veth;
 pub mod voting;
+pub mod web;
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;

@@ -199,13 +199,14 @@ impl<'de> Visitor<'de> for FieldVisitor<'_, 'de> {
 }
 
 /// Returns the networks of a MaxMind DB file that `locate` maps to a location. IPv4 networks appear once, as IPv4.
+/// Two halves of a network with the same location are joined.
 pub fn read_database(
     octets: &[u8],
-    locate: impl Fn(NetworkInfo<'_>) -> Option<GeoLocation>,
+    mut locate: impl FnMut(NetworkInfo<'_>) -> Option<GeoLocation>,
 ) -> Result<Vec<(IpNet, GeoLocation)>, DatabaseError> {
     let reader = Reader::from_source(octets).map_err(DatabaseError::Broken)?;
     let networks = reader.networks(WithinOptions::default().skip_empty_values()).map_err(DatabaseError::Broken)?;
-    let mut places = Vec::new();
+    let mut places: Vec<(IpNet, GeoLocation)> = Vec::new();
     // Many networks share a record, so each record is decoded only once.
     let mut locations: HashMap<usize, Option<GeoLocation>> = HashMap::new();
     for (n, found) in networks.enumerate() {
@@ -224,7 +225,13 @@ pub fn read_database(
         if let Some(location) = location {
             let network = found.network().map_err(DatabaseError::Broken)?;
             // A prefix is never longer than an address, so this never fails.
-            places.extend(IpNet::new(network.ip(), network.prefix()).ok().map(|net| (net.trunc(), location.clone())));
+            let Ok(mut net) = IpNet::new(network.ip(), network.prefix()).map(|net| net.trunc()) else { continue };
+            while let Some(whole) = net.supernet()
+                && places.pop_if(|(last, at)| at == location && last.is_sibling(&net)).is_some()
+            {
+                net = whole;
+            }
+            places.push((net, location.clone()));
         }
     }
     Ok(places)
@@ -350,6 +357,13 @@ mod tests {
             ]
         );
         assert_eq!(read_database(&small(), |_| None).unwrap(), []);
+    }
+
+    #[test]
+    fn only_halves_of_one_network_are_joined() {
+        let places = read_database(&small(), |_| Some(GeoLocation::default())).unwrap();
+        let networks = Vec::from_iter(places.iter().map(|(net, _)| net.to_string()));
+        assert_eq!(networks, ["10.0.0.0/7", "12.0.0.0/8", "192.0.2.0/24", "198.51.100.0/23", "2001:db8::/32"]);
     }
 
     /// Layouts as the vendors document them.

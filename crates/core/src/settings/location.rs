@@ -40,6 +40,12 @@ impl LocationConfig {
             regions.keys().chain(of_clusters).chain(of_distances).map(|region| &*region.0).collect();
         let (known, mut cidrs) = (Vec::from_iter(known), HashMap::new());
         let (places, databases) = (at.key("places").list(1024, "places"), at.key("databases").list(16, "databases"));
+        let mut downloads = HashMap::new();
+        for file in databases.iter().filter(|at| at.key("url").is_set()).map(|at| at.key("file")) {
+            if let Some(first) = earlier_use(&mut downloads, file.text(), &file.path) {
+                file.report(format!("{first} has the same file; each download needs its own"));
+            }
+        }
         LocationConfig {
             places: places.iter().filter_map(|at| PlaceList::read(at, &known, &mut cidrs)).collect(),
             databases: databases.iter().map(|at| Database::read(at, &known)).collect(),
@@ -222,6 +228,8 @@ impl PlaceList {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Database {
     pub file: PathBuf,
+    /// URL from which the server downloads `file`. `{month}` stands for a text such as 2026-01.
+    pub url: Option<String>,
     /// Regions by autonomous system number.
     pub autonomous_systems: BTreeMap<u32, Region>,
     /// Regions by ISO 3166-1 code, in upper case.
@@ -233,8 +241,17 @@ pub struct Database {
 impl Database {
     fn read(at: &Key<'_>, known: &[&str]) -> Database {
         let system = |text: &str| text.parse().map_err(|_| is_not(text, "the number of an autonomous system"));
+        let url = at.key("url").parse(|text| match text.split_once("://") {
+            Some(("http" | "https", rest)) if !rest.is_empty() => Ok(text.to_owned()),
+            _ => Err("expected a URL that begins with https:// or http://"),
+        });
+        let file = match at.key("url").is_set() {
+            true => at.required("file").relative_path(),
+            false => at.required("file").checked_path(PathKind::ReadableFile, "the database"),
+        };
         Database {
-            file: at.required("file").checked_path(PathKind::ReadableFile, "the database").unwrap_or_default(),
+            file: file.unwrap_or_default(),
+            url,
             autonomous_systems: read_region_map(&at.key("autonomousSystems"), known, system),
             countries: read_region_map(&at.key("countries"), known, |text| country_code(text).map(|_| text.to_owned())),
             continents: read_region_map(&at.key("continents"), known, |text| {

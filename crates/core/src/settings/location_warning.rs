@@ -232,6 +232,7 @@ mod tests {
         };
         let database = |countries: &[(&str, &str)]| LocationConfig {
             databases: vec![Database {
+                url: None,
                 file: "x.mmdb".into(),
                 autonomous_systems: [].into(),
                 countries: countries.iter().map(|(code, name)| ((*code).to_owned(), region(name))).collect(),

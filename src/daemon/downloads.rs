@@ -1,0 +1,135 @@
+//! Download of the location databases that have a `url`. The watcher of the location files then reads them.
+
+use std::collections::HashMap;
+use std::error::Error;
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use flate2::read::MultiGzDecoder;
+use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::tz::Offset;
+use signpost_core::location::sample_records;
+use signpost_core::settings::Config;
+use tracing::{info, warn};
+
+use super::location_files::MAX_DATABASE_SIZE;
+use crate::config::SharedConfig;
+use crate::files::POLL_INTERVAL;
+use crate::files::atomic::{FileReplacement, PRIVATE, create_private_directory};
+use crate::metrics::{Metrics, ReloadResult};
+
+/// Age at which a file is downloaded again. Free databases change monthly.
+const MAX_AGE: Duration = Duration::from_secs(7 * 86_400);
+
+/// Pause after a failed download.
+const RETRY_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Time limits for a connection, and for a whole download.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// First octets of a gzip file (RFC 1952 section 2.3.1).
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
+/// Downloads the files that do not exist, so that the first answers have locations. Blocks for up to `limits.syncWait`.
+pub fn fetch_missing(config: &Config) {
+    let deadline = Instant::now() + config.limits.sync_wait;
+    for (url, file) in sources(config).into_iter().filter(|(_, file)| !file.exists()) {
+        fetch(&url, &file, deadline);
+    }
+}
+
+/// Downloads each file when it is missing or old, or when its URL changes.
+pub async fn follow(active: SharedConfig, metrics: Arc<Metrics>) {
+    let mut origins: HashMap<_, _> =
+        sources(&active.load().config).into_iter().map(|(url, file)| (file, url)).collect();
+    let mut failures: HashMap<String, Instant> = HashMap::new();
+    loop {
+        failures.retain(|_, time| time.elapsed() < RETRY_INTERVAL);
+        let current = sources(&active.load().config);
+        for (url, file) in current {
+            let modified = fs::metadata(&file).and_then(|metadata| metadata.modified());
+            let is_recent = modified.is_ok_and(|time| time.elapsed().unwrap_or_default() < MAX_AGE);
+            if failures.contains_key(&url) || is_recent && origins.get(&file) == Some(&url) {
+                continue;
+            }
+            let (from, to) = (url.clone(), file.clone());
+            let download = tokio::task::spawn_blocking(move || fetch(&from, &to, Instant::now() + TIMEOUT));
+            if download.await.unwrap_or(false) {
+                metrics.location_downloads.increment(ReloadResult::Applied);
+                origins.insert(file, url);
+            } else {
+                metrics.location_downloads.increment(ReloadResult::Rejected);
+                failures.insert(url, Instant::now());
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns the URL and the file of each database to download. The records of a DNS provider need no locations.
+fn sources(config: &Config) -> Vec<(String, PathBuf)> {
+    let databases = config.location.databases.iter().filter(|_| !config.is_publishing);
+    databases.filter_map(|database| Some((database.url.clone()?, database.file.clone()))).collect()
+}
+
+/// Replaces `file` if the download is a complete database, and reports whether it was. The log omits the URL, which may
+/// contain a token.
+fn fetch(url: &str, file: &Path, deadline: Instant) -> bool {
+    let [current, previous] = monthly_urls(url, Offset::UTC.to_datetime(Timestamp::now()).date());
+    let response = match request(&current, deadline) {
+        // A month's file does not appear at midnight.
+        Err(ureq::Error::StatusCode(403 | 404)) if previous != current => request(&previous, deadline),
+        response => response,
+    };
+    let result = response.map_err(Into::into).and_then(|body| store(body.into_reader(), file));
+    let file = file.display();
+    match &result {
+        Ok(octets) => info!(%file, octets, "location database downloaded"),
+        Err(error) => warn!(%file, error = error.to_string(), "location database not downloaded, retrying later"),
+    }
+    result.is_ok()
+}
+
+/// Returns the URLs for the month of `today` and for the month before it.
+fn monthly_urls(url: &str, today: Date) -> [String; 2] {
+    let days = [today, today.first_of_month().yesterday().unwrap_or(today)];
+    days.map(|day| url.replace("{month}", &day.strftime("%Y-%m").to_string()))
+}
+
+fn request(url: &str, deadline: Instant) -> Result<ureq::Body, ureq::Error> {
+    let settings = ureq::get(url).header("User-Agent", concat!("signpost/", env!("CARGO_PKG_VERSION"))).config();
+    let remaining = deadline.saturating_duration_since(Instant::now());
+    Ok(settings.timeout_connect(Some(CONNECT_TIMEOUT)).timeout_global(Some(remaining)).build().call()?.into_body())
+}
+
+/// Unpacks and checks a download beside `file`, and then replaces that. Returns the size in octets.
+fn store(mut body: impl Read, file: &Path) -> Result<u64, Box<dyn Error>> {
+    let mut start = [0; 2];
+    body.read_exact(&mut start)?;
+    let body = start.chain(body);
+    let content: Box<dyn Read> = if start == GZIP_MAGIC { Box::new(MultiGzDecoder::new(body)) } else { Box::new(body) };
+    std::path::absolute(file)?.parent().map(create_private_directory).transpose()?;
+    let mut replacement = FileReplacement::begin(file, PRIVATE)?;
+    let size = io::copy(&mut content.take(MAX_DATABASE_SIZE), &mut replacement)?;
+    // A database ends with its metadata, so a truncated one is invalid.
+    if sample_records(&fs::read(replacement.draft())?)?.keys.is_empty() {
+        return Err("the database has no records".into());
+    }
+    replacement.finish()?;
+    Ok(size)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_month_before_january_is_in_the_previous_year() {
+        assert_eq!(monthly_urls("a-{month}.gz", Date::constant(2027, 1, 31)), ["a-2027-01.gz", "a-2026-12.gz"]);
+    }
+}
