@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::iter::successors;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use hickory_proto::op::{Message, ResponseCode};
-use hickory_proto::rr::RecordType;
+use hickory_proto::rr::{Record, RecordType};
+use signpost_core::dns::names::Name;
 use signpost_core::dns::wire::rtype;
 use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::index::ObjectKind;
@@ -16,6 +18,7 @@ use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Schema, Zone
 
 use super::cluster::{diagnose_cluster, diagnose_voters};
 use super::known_uids::KnownUids;
+use super::lookup::find_name_servers;
 use super::query::{DNS_PORT, query_tcp, query_udp, serial, system_resolver};
 use super::{Finding, FindingSink, aliases, dnssec, encrypted, provider, stub, xdp};
 use crate::admin::client::Server;
@@ -107,6 +110,12 @@ fn check_environment(loaded: &LoadedConfig, report: &mut FindingSink<'_>) {
         let subject = format!("zone {}", zone.name);
         check_name_servers(data).iter().for_each(|finding| report(&subject, finding));
         report(&subject, &check_delegation(resolver, data));
+        // A private zone may have no parent. The finding above reports a resolver that does not work.
+        let above = successors(zone.name.parent(), Name::parent);
+        let parents = resolver.and_then(|resolver| find_name_servers(resolver, above).ok());
+        for parent in parents.unwrap_or_default() {
+            report(&subject, &check_referral(parent, data));
+        }
         let servers = name_server_addresses(data).map(|(_, address)| SocketAddr::new(address, DNS_PORT));
         dnssec::check(zone, data, servers.collect(), resolver).iter().for_each(|finding| report(&subject, finding));
     }
@@ -303,13 +312,13 @@ fn local_address(address: SocketAddr) -> SocketAddr {
 }
 
 /// Returns the names in the NS records of a zone's apex.
-fn name_servers(zone: &ZoneData) -> impl Iterator<Item = signpost_core::dns::names::Name> {
+fn name_servers(zone: &ZoneData) -> impl Iterator<Item = Name> {
     let rdatas = zone.set(&zone.apex, rtype::NS).into_iter().flat_map(|set| &set.rdatas);
-    rdatas.filter_map(|rdata| signpost_core::dns::names::Name::from_wire(rdata).ok())
+    rdatas.filter_map(|rdata| Name::from_wire(rdata).ok())
 }
 
 /// Returns the name servers that have an address in the zone file, once for each address.
-fn name_server_addresses(zone: &ZoneData) -> impl Iterator<Item = (signpost_core::dns::names::Name, IpAddr)> {
+fn name_server_addresses(zone: &ZoneData) -> impl Iterator<Item = (Name, IpAddr)> {
     name_servers(zone).flat_map(|host| {
         let rdatas = |rtype| zone.set(&host, rtype).into_iter().flat_map(|set| &set.rdatas);
         let v4 = rdatas(rtype::A).filter_map(|rdata| Some(IpAddr::from(<[u8; 4]>::try_from(&rdata[..]).ok()?)));
@@ -350,7 +359,7 @@ fn check_delegation(resolver: Option<SocketAddr>, zone: &ZoneData) -> Finding {
             Finding::warned(format!("delegation not checked: the resolver {resolver} does not answer ({error})"))
         }
         Ok(message) => {
-            let found = ns_records(&message);
+            let found = ns_records(&message.answers, zone);
             let list = |names: &BTreeSet<String>| names.iter().cloned().collect::<Vec<_>>().join(", ");
             if found == expected {
                 Finding::passed(format!("{resolver} finds the name servers {}", list(&expected)))
@@ -370,9 +379,37 @@ fn check_delegation(resolver: Option<SocketAddr>, zone: &ZoneData) -> Finding {
     }
 }
 
-/// Returns the host names in the NS records of an answer.
-fn ns_records(message: &Message) -> BTreeSet<String> {
-    let records = message.answers.iter().filter(|record| record.record_type() == RecordType::NS);
+/// Compares the NS and glue records at a name server of the parent with those of the zone. A resolver returns the zone's
+/// own records, and one that forwards the zone does so even without a delegation.
+fn check_referral(parent: SocketAddr, zone: &ZoneData) -> Finding {
+    let server = format!("the parent's name server {}", parent.ip());
+    let message = match query_tcp(parent, &[], &zone.apex.to_string(), RecordType::NS) {
+        Ok(message) => message,
+        Err(error) => return Finding::warned(format!("delegation not checked: {server} does not answer ({error})")),
+    };
+    let mut found = ns_records(&[message.answers, message.authorities].concat(), zone);
+    let mut expected = BTreeSet::from_iter(name_servers(zone).map(|host| host.to_string()));
+    // A server that has both zones sends an answer instead of a referral with glue.
+    if !message.metadata.authoritative {
+        let is_inside = |host: &str| Name::parse(host).is_ok_and(|host| host.is_at_or_below(&zone.apex));
+        let glue = |record: &Record| {
+            let host = Some(record.name.to_string().to_lowercase()).filter(|host| is_inside(host))?;
+            Some(format!("{host} at {}", record.data.ip_addr()?))
+        };
+        found.extend(message.additionals.iter().filter_map(glue));
+        expected.extend(name_server_addresses(zone).map(|(host, address)| format!("{host} at {address}")));
+    }
+    match (expected.difference(&found).next(), found.difference(&expected).next()) {
+        (Some(host), _) => Finding::warned(format!("{server} does not delegate to {host}: add it to the parent zone")),
+        (_, Some(host)) => Finding::warned(format!("{server} also delegates to {host}: delete it in the parent zone")),
+        (None, None) => Finding::passed(format!("{server} delegates to all name servers")),
+    }
+}
+
+/// Returns the host names in the NS records of a zone.
+fn ns_records(records: &[Record], zone: &ZoneData) -> BTreeSet<String> {
+    let is_at_apex = |record: &&Record| record.name.to_string().eq_ignore_ascii_case(&zone.apex.to_string());
+    let records = records.iter().filter(|record| record.record_type() == RecordType::NS).filter(is_at_apex);
     records.map(|record| record.data.to_string().to_lowercase()).collect()
 }
 
