@@ -555,3 +555,7 @@ publish:
   #   route53-latency: one set per AWS region. Other clusters belong to the nearest AWS region.
   # With a provider other than Route 53, the last two delete names or block all updates.
   routing: plain
+
+# Settings of the Helm chart, which takes this whole file as its values. config/helm/signpost/values.yaml explains
+# them. The server ignores this section. Default: null.
+chart: null

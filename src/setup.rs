@@ -6,12 +6,12 @@
 //! | `cluster` | API server that the user's own credentials reach |
 //! | `accounts` | service accounts, their tokens and kubeconfigs, and their removal |
 //! | `survey` | region, addresses and host names that a cluster has |
-//! | `record` | decisions of earlier runs, and the text of the files that follow from them |
+//! | `text` | values and edits of the configuration file |
 //! | `files` | paths of a setup, and changes of its files |
-//! | `next_steps` | commands and records that `signpost init` prints at its end |
-//! | `plan` | changes that a run makes |
+//! | `production` | instances in the clusters, which are peers: the default of `signpost init` |
+//! | `record`, `plan` | server outside of the clusters, with tokens (`--local`): decisions of earlier runs, and changes |
 //!
-//! The tokens of `signpost init` do not expire. A token that may renew itself would be no safer if it were stolen, and
+//! The tokens do not expire. A token that may renew itself would be no safer if it were stolen, and
 //! would lock out an instance that was stopped for longer than its lifetime.
 //!
 //! Errors are complete sentences for the user, with the next step.
@@ -19,15 +19,17 @@
 mod accounts;
 mod cluster;
 mod files;
-mod next_steps;
 mod plan;
+mod production;
 mod record;
 pub mod rollover;
 mod selection;
 mod survey;
+mod text;
 
 pub use self::accounts::{Account, write_kubeconfig};
 pub use self::cluster::Cluster;
-pub use self::files::own_credentials;
+pub use self::files::{is_local, own_credentials};
 pub use self::plan::Plan;
+pub use self::production::{Production, ProductionOptions};
 pub use self::selection::{ContextChoice, ContextSelection};

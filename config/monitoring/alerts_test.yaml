@@ -1,5 +1,5 @@
 # promtool test rules config/monitoring/alerts_test.yaml
-rule_files: [alerts.yaml]
+rule_files: [../helm/signpost/monitoring/alerts.yaml]
 evaluation_interval: 1m
 tests:
   - interval: 1m
@@ -250,3 +250,15 @@ tests:
               summary: a cannot read the peer berlin. It misses failed pods, votes and drains there.
               runbook: docs/operations.md#signpostpeerlinkdown
       - {eval_time: 11m, alertname: SignpostPeerLinkDown, exp_alerts: []}
+  - interval: 5m
+    input_series:
+      - {series: 'signpost_location_downloads_total{instance="a", result="rejected"}', values: 0 1 1 2 2 3 3 4 4 5}
+      - {series: 'signpost_location_downloads_total{instance="b", result="rejected"}', values: 0 1x8}
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: SignpostDownloadsFail
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, result: rejected}
+            exp_annotations:
+              summary: a cannot download a location database.
+              runbook: docs/operations.md#signpostdownloadsfail

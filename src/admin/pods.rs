@@ -19,7 +19,7 @@ use signpost_core::model::Label;
 use super::client::Server;
 
 /// Values of the label `app.kubernetes.io/component`, in the order in which their pods are tried.
-const COMPONENTS: [&str; 3] = ["public", "stub", "publish"];
+const COMPONENTS: [&str; 2] = ["serve", "publish"];
 /// Maximum number of pods that are tried in one cluster.
 const MAX_PODS: usize = 3;
 /// Time limit for kubectl to start forwarding.
@@ -31,8 +31,6 @@ pub struct PodSearch {
     /// Contexts in the order in which they are tried.
     pub contexts: Vec<UserContext>,
     pub namespace: Label,
-    /// True if the command needs the internal view of the pod's cluster.
-    pub prefers_stub: bool,
 }
 
 /// Context in the user's kubeconfig.
@@ -101,7 +99,7 @@ impl PodSearch {
                 && items(&status["conditions"]).any(|one| one["type"] == "Ready" && one["status"] == "True");
             let (context, namespace, name) =
                 (context.clone(), namespace.clone(), metadata["name"].as_str()?.to_owned());
-            let rank = (!is_ready, self.prefers_stub && component != "stub", rank);
+            let rank = (!is_ready, rank);
             Some((rank, InstancePod { context, namespace, name, is_ready }))
         };
         let mut pods = Vec::from_iter(items(&list["items"]).filter_map(ranked));

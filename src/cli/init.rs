@@ -10,25 +10,31 @@ use signpost_core::model::parse_duration;
 
 use super::{ConfigFile, handle_signals};
 use crate::config::{DEFAULT_FILE, parse_path};
-use crate::setup::{self, Account, Cluster, ContextChoice, ContextSelection, Plan};
+use crate::setup::{self, Account, Cluster, ContextChoice, ContextSelection, Plan, Production, ProductionOptions};
 use crate::source::access::runtime;
 
 #[derive(Debug, Args)]
 pub struct InitArgs {
     #[command(flatten)]
     selection: ContextSelection,
-    /// Public address of an instance of Signpost, for the NS records. Repeat it for each instance.
-    #[arg(long = "name-server", value_name = "ADDRESS")]
+    #[command(flatten)]
+    production: ProductionOptions,
+    /// Install nothing. Prepare a server on this machine, which reads each cluster with a token that does not expire.
+    #[arg(long, conflicts_with = "ProductionOptions")]
+    local: bool,
+    /// Public address of such a server, for the NS records. Repeat it for each server.
+    #[arg(long = "name-server", value_name = "ADDRESS", requires = "local")]
     name_servers: Vec<IpAddr>,
     /// Publish the names at a DNS provider instead of delegating the zones. CONTEXT is the cluster in which ExternalDNS runs.
-    #[arg(long, value_name = "CONTEXT", conflicts_with_all = ["remove", "name_servers"])]
+    /// Implies --local.
+    #[arg(long, value_name = "CONTEXT", conflicts_with_all = ["remove", "name_servers", "ProductionOptions"])]
     publish: Option<String>,
-    /// Sign the zones with DNSSEC. Creates their keys, and prints the DS records.
+    /// Sign the zones with DNSSEC, and create their keys.
     #[arg(long, conflicts_with_all = ["remove", "publish"])]
     dnssec: bool,
     #[command(flatten)]
     config: ConfigFile,
-    /// Delete the accounts and files that this command has created. With --context: only those of these clusters.
+    /// Undo this command, with --context only for these clusters. Nothing that a Helm release needs is deleted.
     #[arg(long)]
     remove: bool,
     /// Do not ask.
@@ -38,26 +44,38 @@ pub struct InitArgs {
 
 /// Shows the plan, asks, and carries it out. Returns the next steps for the user.
 pub fn run(arguments: &InitArgs) -> Result<String, String> {
-    let InitArgs { selection, name_servers, publish, dnssec, config, remove, yes } = arguments;
+    let InitArgs { selection, production, local, name_servers, publish, dnssec, config, remove, yes } = arguments;
     handle_signals(Some("interrupted: run the same command again to complete the work"))?;
     let (path, runtime) = (config.path.clone().unwrap_or(DEFAULT_FILE.into()), runtime()?);
+    let incomplete =
+        |error| format!("{error}\nthe work is incomplete: remove the cause, then run the same command again");
+    if !(*local || publish.is_some() || setup::is_local(&path) || *remove && !Production::exists(&path)) {
+        let plan = runtime.block_on(Production::plan(&path, selection, production, *dnssec, *remove))?;
+        confirm(&plan.to_string(), plan.is_empty() || *yes)?;
+        return runtime.block_on(plan.apply()).map_err(incomplete);
+    } else if *production != ProductionOptions::default() {
+        return Err("this directory is set up with --local: run `signpost init --remove` first".to_owned());
+    }
     let plan = match remove {
         true => runtime.block_on(Plan::for_removal(&path, selection))?,
         false => runtime.block_on(Plan::for_setup(&path, selection, name_servers, publish.as_deref(), *dnssec))?,
     };
-    // Nothing is changed unless the plan could be shown.
+    confirm(&plan.to_string(), plan.is_empty() || *yes)?;
+    runtime.block_on(plan.apply()).map_err(incomplete)
+}
+
+/// Shows a plan, and asks unless it `is_confirmed`. Fails if the plan cannot be shown.
+fn confirm(plan: &str, is_confirmed: bool) -> Result<(), String> {
     let show = |text: &str| io::stdout().write_all(text.as_bytes()).and_then(|()| io::stdout().flush());
-    show(&plan.to_string()).map_err(|error| format!("cannot show the plan: {error}"))?;
-    if !plan.is_empty() && !yes {
+    show(plan).map_err(|error| format!("cannot show the plan: {error}"))?;
+    if !is_confirmed {
         let mut answer = String::new();
         let asked = show("\nContinue? [y/N] ").and_then(|()| io::stdin().read_line(&mut answer));
         if asked.is_err() || !["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
             return Err("nothing was changed: answer y, or use --yes".to_owned());
         }
     }
-    let result = runtime.block_on(plan.apply());
-    result
-        .map_err(|error| format!("{error}\nthe work is incomplete: remove the cause, then run the same command again"))
+    Ok(())
 }
 
 #[derive(Debug, Args)]

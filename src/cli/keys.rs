@@ -163,7 +163,7 @@ pub fn run(arguments: &KeysArgs) -> Result<String, String> {
             };
         }
         Some(KeysCommand::Generate { zone, algorithm, ttl }) => {
-            hidden_from_git(directory, || KeyFile::create(directory, zone, (*algorithm).into(), *ttl))?;
+            KeyFile::create(directory, zone, (*algorithm).into(), *ttl)?;
             let step = format!(
                 "Give all instances this file, and `dnssec: {{keys: {}}}` in the zone. When they all sign, add the DS record.",
                 directory.display()
@@ -174,7 +174,7 @@ pub fn run(arguments: &KeysArgs) -> Result<String, String> {
             vec![import(directory, zone, source, *resolver, *ttl)?]
         }
         Some(KeysCommand::Export { zone, target }) => {
-            let file = hidden_from_git(target, || transfer::export(directory, zone, target))?;
+            let file = transfer::export(directory, zone, target)?;
             let step = format!(
                 "Wrote {} with its .key and .state files. The new server must sign all records with this key.",
                 file.display()
@@ -202,7 +202,7 @@ fn import(
     let published = dnssec::published_keys(resolver, zone)
         .map_err(|error| format!("the keys of {zone} are unknown: {error}; see --resolver"))?;
     let key = published.find_private_key(zone, source)?;
-    let keys = hidden_from_git(directory, || KeyFile::create_with(directory, zone, key, ttl))?;
+    let keys = KeyFile::create_with(directory, zone, key, ttl)?;
     let mut step =
         format!("Give all instances this file, and `dnssec: {{keys: {}}}` in the zone. ", directory.display());
     step += match published.ds.is_empty() {
@@ -216,16 +216,6 @@ fn import(
         step += &records.join("\n");
     }
     report(directory, zone, Some(step))
-}
-
-/// Calls `write`, which puts private keys into `directory`. If that creates the directory, makes git ignore it.
-fn hidden_from_git<T>(directory: &Path, write: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-    let (is_new, file) = (!directory.exists(), directory.join(".gitignore"));
-    let written = write()?;
-    if is_new {
-        fs::write(&file, "*\n").map_err(|error| format!("{}: cannot be written: {error}", file.display()))?;
-    }
-    Ok(written)
 }
 
 fn list_zones(directory: &Path) -> Result<Vec<Name>, String> {

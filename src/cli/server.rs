@@ -57,7 +57,7 @@ impl ServerArgs {
         if self.local.admin.is_some() || !self.pods.selects_pods(path.as_deref()) {
             return self.local.server();
         }
-        Server::in_pod(PodSearch { prefers_stub: view.is_some(), ..self.pods.search(path.as_deref(), view) })
+        Server::in_pod(self.pods.search(path.as_deref(), view))
     }
 }
 
@@ -97,7 +97,6 @@ impl PodArgs {
         PodSearch {
             contexts: self.context.clone().map_or_else(|| self.guess_contexts(path, preferred), named),
             namespace: namespace.unwrap_or_else(|| Label::parse("signpost").expect("a valid label")),
-            prefers_stub: false,
         }
     }
 

@@ -20,7 +20,7 @@ use signpost_core::dns::names::Name;
 
 use super::machine::read_secret_file;
 use super::shell_word;
-use crate::files::atomic::{PRIVATE, create_private_directory};
+use crate::files::atomic::{PRIVATE, create_private_directory, ignore_in_git};
 
 /// Content of a key file.
 #[derive(Clone, Serialize, Deserialize)]
@@ -115,6 +115,7 @@ impl KeyFile {
 
 /// Writes a file that does not exist yet, and that only its owner can read.
 fn write_new(path: &Path, text: &str) -> io::Result<()> {
+    ignore_in_git(path)?;
     let mut new = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)?;
     new.write_all(text.as_bytes()).and_then(|()| new.sync_all())
 }

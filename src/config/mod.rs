@@ -26,7 +26,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::model::count_of;
-use signpost_core::settings::document::{ConfigProblem, Document, Key, Node, Position};
+use signpost_core::settings::document::{ConfigProblem, Document, Key, Node, Position, Value};
 pub use signpost_core::settings::values::is_topology;
 use signpost_core::settings::{Config, DEFAULT_ADMIN_PORT, Listeners};
 
@@ -134,6 +134,43 @@ pub fn shell_word(text: impl fmt::Display) -> String {
 /// Reads and checks the file at `path`. It also checks that the files it refers to exist.
 pub fn load(path: &Path) -> Result<Config, ConfigErrors> {
     load_with(path, Config::read)
+}
+
+/// Checks the file at `path` and its zone files as the pods in `cluster` would read them. Absolute paths lead to the
+/// volumes of the pods, so these files are not checked.
+pub fn check_for_pods(path: &Path, cluster: &str) -> Result<(), String> {
+    fn child<'a>(node: &'a mut Node, key: &str) -> Option<&'a mut Node> {
+        match &mut node.value {
+            Value::List(items) => items.get_mut(key.parse::<usize>().ok()?),
+            Value::Map(pairs) => pairs.iter_mut().find(|(name, _)| text(name) == key).map(|(_, value)| value),
+            Value::Null { .. } | Value::Scalar(..) => None,
+        }
+    }
+    fn text(node: &Node) -> &str {
+        if let Value::Scalar(text, _) = &node.value { text } else { "" }
+    }
+    let failed = |problems| ConfigErrors { path: path.to_owned(), problems }.to_string();
+    let scalar = |text: &str| Node { position: None, value: Value::Scalar(text.to_owned(), None) };
+    let mut root = yaml::read(path).map_err(|problem| failed(vec![problem]))?;
+    if let Some(Node { value: Value::List(entries), .. }) = child(&mut root, "clusters") {
+        for entry in entries {
+            let is_own = child(entry, "name").is_some_and(|name| text(name) == cluster);
+            if is_own && let Value::Map(pairs) = &mut entry.value {
+                pairs.retain(|(name, _)| text(name) != "kubeconfig");
+                pairs.push((scalar("inCluster"), scalar("true")));
+            }
+        }
+    }
+    let result = Document::new(path, &ThisMachine).read(&root, Config::read);
+    let mut problems = match result {
+        Ok(config) => return load_zones(&config).map(drop),
+        Err(problems) => problems,
+    };
+    problems.retain(|problem| {
+        let mut keys = problem.key.split(['.', '[', ']']).filter(|key| !key.is_empty());
+        !keys.try_fold(&mut root, child).is_some_and(|value| text(value).starts_with('/'))
+    });
+    if problems.is_empty() { Ok(()) } else { Err(failed(problems)) }
 }
 
 fn load_with<T>(path: &Path, read: fn(&Key<'_>) -> T) -> Result<T, ConfigErrors> {

@@ -11,7 +11,7 @@ use signpost_core::settings::PeerKey;
 
 use super::machine::read_secret_file;
 use super::shell_word;
-use crate::files::atomic::PRIVATE;
+use crate::files::atomic::{PRIVATE, ignore_in_git};
 
 /// DER in front of the 32 octets of a public key (RFC 8410 section 10.1).
 const PUBLIC_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
@@ -25,22 +25,33 @@ pub fn read(path: &Path) -> Result<PeerKey, String> {
         true => error,
         false => format!("{error}; `signpost keys peer {}` creates it", shell_word(path.display())),
     })?;
+    parse(&text).ok_or_else(|| format!("{} is not an unencrypted private Ed25519 key in PEM", path.display()))
+}
+
+/// Parses the content of a key file.
+pub fn parse(text: &str) -> Option<PeerKey> {
     let digits: String = text.lines().map(str::trim).filter(|line| !line.starts_with("-----")).collect();
-    let pkcs8 = BASE64_STANDARD.decode(digits).unwrap_or_default();
-    let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&pkcs8)
-        .map_err(|_| format!("{} is not an unencrypted private Ed25519 key in PEM", path.display()))?;
-    Ok(PeerKey { public: BASE64_STANDARD.encode([PUBLIC_PREFIX, pair.public_key().as_ref()].concat()), pkcs8 })
+    let pkcs8 = BASE64_STANDARD.decode(digits).ok()?;
+    let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&pkcs8).ok()?;
+    Some(PeerKey { public: BASE64_STANDARD.encode([PUBLIC_PREFIX, pair.public_key().as_ref()].concat()), pkcs8 })
+}
+
+/// Returns the content of a file with a new key.
+pub fn generate() -> Result<String, getrandom::Error> {
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed)?;
+    let digits = BASE64_STANDARD.encode([PRIVATE_PREFIX, &seed].concat());
+    let [begin, end] = ["BEGIN", "END"].map(|word| format!("-----{word} PRIVATE KEY-----"));
+    Ok(format!("{begin}\n{digits}\n{end}\n"))
 }
 
 /// Reads a key, and creates it first if the file does not exist.
 pub fn read_or_create(path: &Path) -> Result<PeerKey, String> {
     let create = || {
-        let mut seed = [0; 32];
-        getrandom::fill(&mut seed)?;
-        let digits = BASE64_STANDARD.encode([PRIVATE_PREFIX, &seed].concat());
-        let [begin, end] = ["BEGIN", "END"].map(|word| format!("-----{word} PRIVATE KEY-----"));
+        let text = generate()?;
+        ignore_in_git(path)?;
         let mut file = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)?;
-        writeln!(file, "{begin}\n{digits}\n{end}").and_then(|()| file.sync_all())
+        file.write_all(text.as_bytes()).and_then(|()| file.sync_all())
     };
     if !path.exists() {
         create().map_err(|error| format!("{}: cannot be written: {error}", path.display()))?;

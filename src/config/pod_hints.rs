@@ -11,7 +11,7 @@ use super::{ConfigErrors, load_with};
 /// Names in a configuration file, which may refer to files that only pods have.
 #[derive(Debug, Default)]
 pub struct PodHints {
-    /// True if no server can run with the file outside of a pod, and the file names no admin address.
+    /// True if the file has `chart`, or if it works only in a pod and names no admin address.
     pub is_for_pods: bool,
     pub clusters: Vec<Label>,
     /// Names of the zones that distinguish this federation from others, with the final dot.
@@ -36,7 +36,8 @@ impl PodHints {
         };
         let zones = zones.iter().filter(|zone| !matches!(zone.key("schema").text(), Some("mcs" | "static")));
         PodHints {
-            is_for_pods: clusters.iter().any(needs_pod) && admin.is_none_or(|admin| !admin.key("address").is_set()),
+            is_for_pods: at.key("chart").is_set()
+                || clusters.iter().any(needs_pod) && admin.is_none_or(|admin| !admin.key("address").is_set()),
             clusters: clusters.iter().filter_map(|cluster| Label::parse(cluster.key("name").text()?).ok()).collect(),
             zones: zones.filter_map(|zone| Some(zone_name(zone.key("name").text()?).ok()?.to_string())).collect(),
             namespace: at.key("namespace").parse(Label::parse),

@@ -163,15 +163,35 @@ fn the_schemas_describe_the_settings() {
         let mut schema = keys.schema("", false);
         schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
         schema["title"] = json!(format!("Configuration of signpost {command}"));
-        let (path, text) = (repository().join("config").join(file), format!("{schema:#}\n"));
-        if std::env::var_os("UPDATE_SCHEMAS").is_some() {
-            fs::write(&path, &text).unwrap();
+        if command == "serve" {
+            let chart = fs::read_to_string(repository().join("config/helm/chart.schema.json")).unwrap();
+            schema["properties"]["chart"] = serde_json::from_str(&chart).unwrap();
+            let mut values = schema.clone();
+            adapt_to_helm(&mut values);
+            // Helm adds this key to the values of a subchart.
+            values["properties"]["global"] = json!({"type": "object"});
+            check_generated("helm/signpost/values.schema.json", &format!("{values}\n"));
         }
-        assert!(
-            fs::read_to_string(&path).unwrap() == text,
-            "run `UPDATE_SCHEMAS=1 cargo test --lib schema` for {file}"
-        );
+        check_generated(file, &format!("{schema:#}\n"));
     }
+}
+
+/// Removes the descriptions, and rejects the keys that Helm makes of words such as NO, the code of Norway.
+fn adapt_to_helm(schema: &mut Json) {
+    let Json::Object(keywords) = schema else { return };
+    keywords.remove("description");
+    keywords.values_mut().for_each(adapt_to_helm);
+    if keywords.get("additionalProperties").is_some_and(Json::is_object) {
+        keywords.entry("propertyNames").or_insert(json!({"not": {"enum": ["true", "false"]}}));
+    }
+}
+
+fn check_generated(file: &str, text: &str) {
+    let path = repository().join("config").join(file);
+    if std::env::var_os("UPDATE_SCHEMAS").is_some() {
+        fs::write(&path, text).unwrap();
+    }
+    assert!(fs::read_to_string(&path).unwrap() == text, "run `UPDATE_SCHEMAS=1 cargo test --lib schema` for {file}");
 }
 
 #[test]

@@ -80,10 +80,33 @@ fn draft_path(target: &Path) -> PathBuf {
     target.with_file_name(format!(".{}.{}.draft", target.file_name().unwrap_or_default().display(), std::process::id()))
 }
 
-/// Creates a directory that only its owner may use, and its missing parents. An existing directory stays as it is,
-/// because it can have other purposes.
+/// Creates a directory that only its owner may use and that git ignores, and its missing parents. A directory that has
+/// files stays as it is, because it can have other purposes.
 pub fn create_private_directory(directory: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(directory)
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    match fs::read_dir(directory)?.next() {
+        None => ignore_pattern(directory, "*"),
+        Some(_) => Ok(()),
+    }
+}
+
+/// Makes git ignore a file with a secret. Call it before the file is written.
+pub fn ignore_in_git(file: &Path) -> io::Result<()> {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    ignore_pattern(&file.with_file_name(""), &format!("/{}", name.replace(['[', '\\', '*', ' '], "?")))
+}
+
+/// Appends a line to the `.gitignore` of `directory`, unless that has the line or ignores everything.
+fn ignore_pattern(directory: &Path, pattern: &str) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    options.read(true).append(true).create(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
+    let mut file = options.open(directory.join(".gitignore"))?;
+    let text = io::read_to_string(&file)?;
+    if text.lines().any(|line| line == "*" || line == pattern) {
+        return Ok(());
+    }
+    let separator = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
+    file.write_all(format!("{separator}{pattern}\n").as_bytes())
 }
 
 /// Opens a regular file for reading.
@@ -120,7 +143,8 @@ mod tests {
         create_private_directory(&state).unwrap();
         replace(&state, "new").unwrap();
         assert_eq!([mode(state.parent().unwrap()), mode(&state), mode(&state.join("state"))], [0o700, 0o700, 0o600]);
-        assert_eq!(fs::read_dir(&state).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(&state).unwrap().count(), 2);
+        assert_eq!(fs::read_to_string(state.join(".gitignore")).unwrap(), "*\n");
     }
 
     /// Another user places links at the names of the temporary file and of the target.

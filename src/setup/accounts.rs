@@ -1,5 +1,6 @@
 //! Service accounts of Signpost in a cluster: their creation and removal, their tokens and their kubeconfigs.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
@@ -13,7 +14,7 @@ use signpost_core::settings::ClusterSource;
 use signpost_kube::{Collection, Timing};
 
 use super::Cluster;
-use crate::files::atomic::{FileReplacement, PRIVATE};
+use crate::files::atomic::{FileReplacement, PRIVATE, ignore_in_git};
 use crate::source::access;
 use crate::source::kube::collection;
 
@@ -55,7 +56,7 @@ pub(super) struct KubeObject {
 }
 
 impl KubeObject {
-    fn new(json: Value) -> KubeObject {
+    pub fn new(json: Value) -> KubeObject {
         KubeObject { resource: json["kind"].as_str().unwrap_or_default().to_ascii_lowercase() + "s", json }
     }
 
@@ -68,11 +69,13 @@ impl KubeObject {
         });
         let objects =
             manifests.expect("the manifests are valid YAML").into_iter().chain([token_secret(&account.name(), token)]);
-        let label = |mut json: Value| {
-            json["metadata"]["labels"][OWNER_LABEL.0] = OWNER_LABEL.1.into();
-            KubeObject::new(json)
-        };
-        objects.map(label).collect()
+        objects.map(KubeObject::owned).collect()
+    }
+
+    /// Returns a manifest with the label of the objects that `signpost init` creates.
+    pub fn owned(mut json: Value) -> KubeObject {
+        json["metadata"]["labels"][OWNER_LABEL.0] = OWNER_LABEL.1.into();
+        KubeObject::new(json)
     }
 
     pub fn kind(&self) -> &str {
@@ -167,6 +170,24 @@ pub(super) async fn find_foreign_object(cluster: &Cluster, token: &str) -> Resul
     Ok(found)
 }
 
+/// Returns the name of a release of the chart in a cluster.
+pub(super) async fn find_release(cluster: &Cluster) -> Result<Option<String>, String> {
+    let deployments = ["signpost", "signpost-publish"].map(|name| ("apps/v1", "Deployment", name));
+    for (version, kind, name) in deployments.into_iter().chain([("v1", "Service", "signpost")]) {
+        if let Some(found) = cluster.get(version, kind, NAMESPACE, name).await? {
+            return Ok(Some(found["metadata"]["labels"]["app.kubernetes.io/instance"].as_str().unwrap_or(name).into()));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the texts in a Secret by their keys.
+pub(super) fn secret_files(secret: &Value) -> BTreeMap<String, String> {
+    let decode = |value: &Value| String::from_utf8(BASE64_STANDARD.decode(value.as_str()?).ok()?).ok();
+    let files = secret["data"].as_object().into_iter().flatten();
+    files.filter_map(|(name, value)| Some((name.clone(), decode(value)?))).collect()
+}
+
 /// Returns a new name for a Secret with a token of `account`. A name is never used again, because Kubernetes identifies a
 /// permanent token by the name of its Secret, and a revoked token must stay revoked.
 pub(super) fn new_secret_name(account: &str) -> Result<String, String> {
@@ -186,8 +207,7 @@ pub(super) async fn read_token(cluster: &Cluster, name: &str) -> Result<String, 
     let secret = KubeObject::new(token_secret("", name));
     let read = async || {
         let found = secret.find_in(cluster).await?.map(|found| found.json).unwrap_or_default();
-        let token = found["data"]["token"].as_str().and_then(|token| BASE64_STANDARD.decode(token).ok());
-        token.and_then(|token| String::from_utf8(token).ok()).ok_or_else(|| {
+        secret_files(&found).remove("token").ok_or_else(|| {
             cluster.error(format_args!(
                 "the Secret {NAMESPACE}/{name} gets no token: check that kube-controller-manager runs"
             ))
@@ -263,6 +283,7 @@ pub(super) async fn store_token(cluster: &Cluster, account: Account, token: &str
         "current-context": context,
     });
     let failed = |error| format!("{}: cannot be written: {error}", file.display());
+    ignore_in_git(file).map_err(failed)?;
     let mut replacement = FileReplacement::begin(file, PRIVATE).map_err(failed)?;
     writeln!(replacement, "{kubeconfig:#}").map_err(failed)?;
     let source = ClusterSource::Kubeconfig { file: Some(replacement.draft().to_owned()), context: None };
@@ -313,7 +334,7 @@ pub(super) async fn verified_server(cluster: &Cluster) -> Result<Value, String> 
 }
 
 /// Repeats `attempt` until it succeeds. Returns its last error after `timeout`.
-async fn repeat<T>(timeout: Duration, attempt: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+pub(super) async fn repeat<T>(timeout: Duration, attempt: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
     let start = Instant::now();
     loop {
         match attempt().await {

@@ -1,6 +1,7 @@
 //! API server that the user's own credentials reach.
 
-use signpost_kube::{AccessError, ApiClient, ApiError, ErrorReason, Timing};
+use serde_json::{Value, json};
+use signpost_kube::{AccessError, ApiClient, ApiError, Collection, ErrorReason, Timing};
 
 use super::{Account, ContextChoice};
 use crate::source::access;
@@ -39,6 +40,30 @@ impl Cluster {
     pub(super) async fn confirm_identity(&self) -> Result<(), String> {
         let is_same = self.read_uid().await? == self.uid;
         is_same.then_some(()).ok_or_else(|| self.error("it now leads to another cluster"))
+    }
+
+    /// Returns an object, or `None` if it does not exist.
+    pub(super) async fn get(
+        &self,
+        version: &str,
+        kind: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Value>, String> {
+        let resource = kind.to_ascii_lowercase() + "s";
+        let found = self.api.get(Collection::new(version, kind, &resource).in_namespace(namespace), name).await;
+        found.map_err(|error| self.failure(&format!("read the {kind} {namespace}/{name}"), &error))
+    }
+
+    /// Applies a JSON merge patch to an object that [`get`](Self::get) has returned. Fails if it has changed since.
+    pub(super) async fn patch(&self, object: &Value, mut merge: Value) -> Result<(), String> {
+        let [version, kind, namespace, name] = ["/apiVersion", "/kind", "/metadata/namespace", "/metadata/name"]
+            .map(|field| object.pointer(field).and_then(Value::as_str).unwrap_or_default());
+        merge["metadata"]["resourceVersion"] = json!(object["metadata"]["resourceVersion"]);
+        let resource = kind.to_ascii_lowercase() + "s";
+        let patched =
+            self.api.patch(Collection::new(version, kind, &resource).in_namespace(namespace), name, &merge).await;
+        patched.map_err(|error| self.failure(&format!("change the {kind} {namespace}/{name}"), &error))
     }
 
     /// Returns an error message that starts with the context.

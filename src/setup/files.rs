@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use signpost_core::model::Label;
 use signpost_core::settings::ClusterSource;
 
-use super::record::{CREDENTIALS, Format, Record, RecordedCluster, STATE};
+use super::ContextChoice;
+use super::record::{CREDENTIALS, Record, RecordedCluster, STATE};
 use crate::files::atomic::FileReplacement;
 
 /// Files and directories of one setup. All are in the directory of its configuration file.
 pub(super) struct Paths {
     pub config: PathBuf,
-    pub values: PathBuf,
     pub credentials: PathBuf,
     /// DNSSEC keys. They are below `credentials`, which git ignores.
     pub keys: PathBuf,
@@ -23,9 +23,8 @@ pub(super) struct Paths {
 
 impl Paths {
     pub fn beside(config: &Path) -> Paths {
-        let [values, credentials, state] =
-            ["signpost-values.yaml", CREDENTIALS, STATE].map(|name| config.with_file_name(name));
-        Paths { config: config.to_owned(), values, keys: credentials.join("keys"), credentials, state }
+        let [credentials, state] = [CREDENTIALS, STATE].map(|name| config.with_file_name(name));
+        Paths { config: config.to_owned(), keys: credentials.join("keys"), credentials, state }
     }
 
     pub fn record(&self) -> PathBuf {
@@ -36,9 +35,14 @@ impl Paths {
         self.credentials.join(cluster.kubeconfig())
     }
 
-    /// Returns the files that list the clusters.
-    pub fn with_formats(&self) -> [(PathBuf, Format); 2] {
-        [(self.config.clone(), Format::Configuration), (self.values.clone(), Format::Values)]
+    /// Returns the file with the user's contexts for the clusters that run the chart.
+    pub fn contexts(&self) -> PathBuf {
+        self.credentials.join(self.config.file_name().unwrap_or_default()).with_added_extension("contexts")
+    }
+
+    pub fn read_contexts(&self) -> Result<Vec<ContextChoice>, String> {
+        let damaged = |error| format!("{} is damaged ({error}): delete it", self.contexts().display());
+        read(&self.contexts())?.map_or(Ok(Vec::new()), |text| serde_json::from_str(&text).map_err(damaged))
     }
 
     /// Returns the record of an earlier run, if there was one. A record of another configuration file is an error.
@@ -59,8 +63,14 @@ impl Paths {
 
 /// Returns the user's own kubeconfig and context with which `signpost init` has set up a cluster of the file `config`.
 pub fn own_credentials(config: &Path, cluster: &Label) -> Option<ClusterSource> {
-    let record = Paths::beside(config).read_record().ok()??;
-    record.clusters.iter().find(|known| known.choice.name == *cluster).map(|known| known.choice.source())
+    let paths = Paths::beside(config);
+    let known = paths.read_record().ok()?.into_iter().flat_map(|record| record.clusters).map(|known| known.choice);
+    known.chain(paths.read_contexts().ok()?).find(|choice| choice.name == *cluster).map(|choice| choice.source())
+}
+
+/// Reports whether `signpost init --local` has set up the directory of the file `config`.
+pub fn is_local(config: &Path) -> bool {
+    Paths::beside(config).record().exists()
 }
 
 /// Creation, replacement or deletion of a file.

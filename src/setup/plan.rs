@@ -1,4 +1,4 @@
-//! Changes that one run of `signpost init` makes. They are all decided and shown before the first one happens.
+//! Changes that one run of `signpost init --local` makes. They are all decided and shown before the first one.
 //!
 //! A run can end at any point. The record is therefore written first and deleted last, and the next run compares it with
 //! what exists.
@@ -12,12 +12,13 @@ use std::path::{Path, PathBuf};
 use signpost_core::dns::dnssec::Algorithm;
 use signpost_core::dns::names::Name;
 use signpost_core::model::{HostName, Label, count_of};
+use signpost_core::settings::DEFAULT_LISTENER;
 
 use super::accounts::{self, Account, KubeObject};
 use super::files::{FileChange, Paths, check_unused, read};
-use super::next_steps::next_steps;
-use super::record::{self, Format, Record, RecordedCluster};
+use super::record::{Record, RecordedCluster};
 use super::survey::Survey;
+use super::text::{domain, with_entry, without_entry};
 use super::{Cluster, ContextChoice, ContextSelection};
 use crate::config::{KeyFile, config_option};
 use crate::files::atomic;
@@ -67,7 +68,7 @@ impl Plan {
                 );
             }
             Some(record) => check_same_zones(record, selection, name_servers)?,
-            None => selection.check_complete().and(check_unused(&paths.config)).and(check_unused(&paths.values))?,
+            None => selection.check_complete().and(check_unused(&paths.config))?,
         }
         let mut surveyed = Vec::new();
         for choice in choose_clusters(earlier.as_ref(), selection)? {
@@ -127,9 +128,6 @@ impl Plan {
     }
 
     /// Adds a new cluster to the record, or checks the identity of a known one. Returns its position in the record.
-    ///
-    /// `has_public_address` is true if any cluster has a public load balancer. Private addresses are then probably internal
-    /// ones, and are not published.
     fn record_cluster(&mut self, cluster: &Cluster, survey: Survey, has_public_address: bool) -> Result<usize, String> {
         let (ContextChoice { name, context, .. }, known) = (&cluster.choice, &mut self.record.clusters);
         if let Some(other) = known.iter().find(|other| other.uid == cluster.uid && other.choice.name != *name) {
@@ -144,27 +142,9 @@ impl Plan {
             known[position].choice = cluster.choice.clone();
             return Ok(position);
         }
-        let (region, networks) = (survey.place.region.map(|region| region.0.to_string()), survey.private_networks);
-        self.notes.push(match &region {
-            Some(region) => format!("{name} is in the region {region}."),
-            None => {
-                format!("The nodes of {name} have no region label. To sort clusters by distance, add the key `region`.")
-            }
-        });
-        self.notes.extend(networks.first().map(|network| match has_public_address {
-            true => format!(
-                "Private addresses of {name}, such as those in {network}, are not published. See `ingressCidrs`."
-            ),
-            false => format!(
-                "No load balancer has a public address, so answers contain private ones, such as those in {network}."
-            ),
-        }));
         let new = RecordedCluster {
-            region,
-            availability_zones: survey.place.availability_zones.iter().map(|zone| zone.0.to_string()).collect(),
             has_public_address: survey.has_public_address,
-            ingress_cidrs: networks.into_iter().filter(|_| !has_public_address).collect(),
-            cluster_ip: survey.free_cluster_ip,
+            settings: survey.settings(name, has_public_address, &mut self.notes),
             ..RecordedCluster::new(cluster, accounts::new_secret_name("signpost")?)
         };
         check_unused(&self.paths.kubeconfig(&new))?;
@@ -178,7 +158,8 @@ impl Plan {
         let kubeconfig = selection.kubeconfig.as_ref().and_then(|file| std::path::absolute(file).ok());
         let choice = ContextChoice { context: context.into(), kubeconfig, ..ContextChoice::named_after(&name) };
         let cluster = Cluster { account, ..Cluster::connect(choice).await? };
-        let new = RecordedCluster::new(&cluster, accounts::new_secret_name(&name)?);
+        let settings = "  export: none\n  voter: false\n".to_owned();
+        let new = RecordedCluster { settings, ..RecordedCluster::new(&cluster, accounts::new_secret_name(&name)?) };
         let known = self.record.publish.clone().unwrap_or(new);
         if known.uid != cluster.uid {
             return Err(cluster.error("this directory publishes to another cluster: use --remove first"));
@@ -230,11 +211,6 @@ impl Plan {
     }
 
     fn add_files(&mut self) -> Result<(), String> {
-        let ignored = self.paths.credentials.join(".gitignore");
-        if !self.paths.record().exists() && read(&ignored)?.is_some_and(|text| text != "*\n") {
-            check_unused(&ignored)?;
-        }
-        self.first_files.extend(FileChange::new(ignored, Some("*\n".to_owned()))?);
         self.first_files.extend(FileChange::new(self.paths.record(), Some(self.record_text()))?);
         let is_chosen =
             |known: &RecordedCluster| self.clusters.iter().any(|change| change.cluster.choice == known.choice);
@@ -242,17 +218,15 @@ impl Plan {
             self.record.clusters.iter().filter(|known| is_chosen(known)).cloned().collect();
         // A cluster whose setup has failed stays in the record only so that its token can be removed.
         self.record.clusters.retain(|known| is_chosen(known) || self.paths.kubeconfig(known).exists());
-        for (path, format) in self.paths.with_formats() {
-            let mut text = match read(&path)? {
-                Some(text) => self.edit_clusters(&path, format, text, &chosen, true),
-                None => self.record.file_text(format),
-            };
-            if matches!(format, Format::Configuration) && !text.lines().any(|line| line.starts_with("publish:")) {
-                let hub = self.record.publish.clone();
-                text = self.edit_clusters(&path, format, text, hub.as_slice(), true) + &self.record.publish_section();
-            }
-            self.last_files.extend(FileChange::new(path, Some(text))?);
+        let mut text = match read(&self.paths.config)? {
+            Some(text) => self.edit_clusters(text, &chosen, true),
+            None => self.record.file_text(),
+        };
+        if !text.lines().any(|line| line.starts_with("publish:")) {
+            let hub = self.record.publish.clone();
+            text = self.edit_clusters(text, hub.as_slice(), true) + &self.record.publish_section();
         }
+        self.last_files.extend(FileChange::new(self.paths.config.clone(), Some(text))?);
         Ok(())
     }
 
@@ -269,22 +243,18 @@ impl Plan {
     }
 
     /// Returns the `text` of a file with or without these clusters. A note asks the user for each edit that is not possible.
-    fn edit_clusters(
-        &mut self,
-        path: &Path,
-        format: Format,
-        text: String,
-        clusters: &[RecordedCluster],
-        is_wanted: bool,
-    ) -> String {
+    fn edit_clusters(&mut self, text: String, clusters: &[RecordedCluster], is_wanted: bool) -> String {
         clusters.iter().fold(text, |text, cluster| {
-            format.edit(&text, cluster, is_wanted).unwrap_or_else(|| {
+            let edited = match is_wanted {
+                true => with_entry(&text, "/clusters", &cluster.entry()),
+                false => without_entry(&text, "/clusters", cluster.choice.name.as_str()),
+            };
+            edited.unwrap_or_else(|| {
+                let path = &self.paths.config;
                 self.notes.push(match is_wanted {
-                    true => format!(
-                        "Add this entry to `clusters` in {} yourself:\n{}",
-                        path.display(),
-                        cluster.entry(format)
-                    ),
+                    true => {
+                        format!("Add this entry to `clusters` in {} yourself:\n{}", path.display(), cluster.entry())
+                    }
                     false => format!("Remove {} from `clusters` in {} yourself.", cluster.choice.name, path.display()),
                 });
                 text
@@ -299,8 +269,12 @@ impl Plan {
     pub async fn for_removal(config: &Path, selection: &ContextSelection) -> Result<Plan, String> {
         let paths = Paths::beside(config);
         let Some(earlier) = paths.read_record()? else {
-            let record = paths.record();
-            return Err(format!("{} does not exist: run this command in the directory of the setup", record.display()));
+            // An earlier removal may have left accounts that were still in use.
+            let mut plan = Plan::new(paths, Record::default(), None);
+            for choice in selection.choose(&[])? {
+                plan.remove_accounts(Cluster::connect(choice).await?, "none").await?;
+            }
+            return Ok(plan);
         };
         let (mut plan, mut removed) = (Plan::new(paths, earlier.clone(), None), Vec::new());
         for choice in choose_clusters(Some(&earlier), selection)? {
@@ -323,6 +297,7 @@ impl Plan {
             plan.last_files.extend([snapshot, file].into_iter().filter_map(FileChange::deletion));
             removed.push(known.clone());
         }
+        check_tokens_unused(&plan.paths, &earlier, &removed).await?;
         plan.record.clusters.retain(|cluster| !removed.contains(cluster));
         let is_last = plan.record.clusters.is_empty();
         let history = crate::history::HISTORY_FILES.map(|name| plan.paths.state.join(name));
@@ -339,11 +314,11 @@ impl Plan {
         if is_last && earlier.is_signed {
             plan.notes.push(format!("{} stays, because DS records may depend on its keys.", plan.paths.keys.display()));
         }
-        for (path, format) in plan.paths.with_formats() {
-            let Some(text) = read(&path)? else { continue };
+        let path = plan.paths.config.clone();
+        if let Some(text) = read(&path)? {
             let new = if !is_last {
-                Some(plan.edit_clusters(&path, format, text, &removed, false))
-            } else if text == earlier.file_text(format) {
+                Some(plan.edit_clusters(text, &removed, false))
+            } else if earlier.has_written(&text) {
                 None
             } else {
                 plan.notes.push(format!("{} stays, because you have edited it.", path.display()));
@@ -400,7 +375,7 @@ impl Plan {
         self.last_files.iter().try_for_each(FileChange::apply)?;
         if let Some(examples) = &self.examples {
             crate::config::load(config).map_err(|errors| errors.to_string())?;
-            return Ok(next_steps(&self.record, &self.paths, examples));
+            return Ok(next_step(&self.record, config, examples));
         }
         if !self.record.clusters.is_empty() {
             return Ok(format!(
@@ -409,10 +384,11 @@ impl Plan {
             ));
         }
         // A directory with other files stays, and git keeps ignoring them.
-        if fs::read_dir(credentials).is_ok_and(|entries| entries.count() == 1) {
-            let _ = fs::remove_file(credentials.join(".gitignore")).and_then(|()| fs::remove_dir(credentials));
+        for directory in [credentials, state] {
+            if fs::read_dir(directory).is_ok_and(|entries| entries.count() == 1) {
+                let _ = fs::remove_file(directory.join(".gitignore")).and_then(|()| fs::remove_dir(directory));
+            }
         }
-        let _ = fs::remove_dir(state);
         Ok("\nRemoved.\n".to_owned())
     }
 }
@@ -482,34 +458,55 @@ impl fmt::Display for ClusterChange {
     }
 }
 
-/// Returns the clusters that a run concerns: those in the options, or else all that are known. A known context keeps its
-/// name and its kubeconfig, unless the options give others.
 fn choose_clusters(record: Option<&Record>, selection: &ContextSelection) -> Result<Vec<ContextChoice>, String> {
-    selection.check_distinct()?;
-    let known: Vec<ContextChoice> =
-        record.iter().flat_map(|record| &record.clusters).map(|known| known.choice.clone()).collect();
-    let given = selection.kubeconfig.as_ref().map(|file| std::path::absolute(file).unwrap_or_else(|_| file.clone()));
-    let complete = |choice: &ContextChoice| {
-        let has_own_name = choice.name != ContextChoice::named_after(&choice.context).name;
-        let same = known.iter().find(|known| {
-            let is_same_file = given.is_none() || known.kubeconfig == given;
-            known.context == choice.context && is_same_file && (!has_own_name || known.name == choice.name)
-        });
-        same.cloned().unwrap_or_else(|| ContextChoice { kubeconfig: given.clone(), ..choice.clone() })
-    };
-    Ok(match (&selection.contexts[..], &given) {
-        ([], None) => known.clone(),
-        ([], Some(_)) => {
-            known.iter().map(|choice| ContextChoice { kubeconfig: given.clone(), ..choice.clone() }).collect()
+    selection
+        .choose(&Vec::from_iter(record.iter().flat_map(|record| &record.clusters).map(|known| known.choice.clone())))
+}
+
+/// Returns the last lines of a run. `examples` are names that have an answer.
+fn next_step(record: &Record, config: &Path, examples: &[String]) -> String {
+    let (option, address, port) = (config_option(config), DEFAULT_LISTENER.ip(), DEFAULT_LISTENER.port());
+    let done = format!("\nDone. The tokens do not expire; `signpost init --remove{option}` revokes them.");
+    if record.publish.is_some() {
+        return format!(
+            "{done}\nNext, install ExternalDNS as in docs/providers.md. Then review the names and publish them:\n  \
+             signpost publish --dry-run{option}\n  signpost publish{option}\n"
+        );
+    }
+    let queries: String =
+        examples.iter().map(|name| format!("  dig +noall +answer -p {port} @{address} {name}\n")).collect();
+    format!("{done}\nNext, start or reload the server, and query it:\n  signpost serve{option}\n{queries}")
+}
+
+/// Checks that no release of the chart reads a cluster with the token of one of the `removed` clusters.
+async fn check_tokens_unused(paths: &Paths, record: &Record, removed: &[RecordedCluster]) -> Result<(), String> {
+    for known in record.clusters.iter().chain(&record.publish) {
+        // A dead cluster must not prevent the revocation of other tokens.
+        let Ok(cluster) = Cluster::connect(known.choice.clone()).await else { continue };
+        let Some(release) = accounts::find_release(&cluster).await? else { continue };
+        let secret =
+            cluster.get("v1", "Secret", accounts::NAMESPACE, "signpost-kubeconfigs").await?.unwrap_or_default();
+        let mounted = accounts::secret_files(&secret);
+        for removed in removed {
+            let kubeconfig = read(&paths.kubeconfig(removed))?.unwrap_or_default();
+            let kubeconfig: serde_json::Value = serde_json::from_str(&kubeconfig).unwrap_or_default();
+            let token = kubeconfig["users"][0]["user"]["token"].as_str();
+            if token.is_some_and(|token| mounted.values().any(|text| text.contains(token))) {
+                return Err(cluster.error(format_args!(
+                    "the release {release} has the token of {}: uninstall it first, or remove that cluster from its \
+                     configuration and from the Secret signpost-kubeconfigs",
+                    removed.choice.name
+                )));
+            }
         }
-        (contexts, _) => contexts.iter().map(complete).collect(),
-    })
+    }
+    Ok(())
 }
 
 /// Checks that the options do not contradict an earlier run, whose files the user may have edited since.
 fn check_same_zones(record: &Record, selection: &ContextSelection, name_servers: &[IpAddr]) -> Result<(), String> {
-    let is_same = selection.zones.iter().all(|zone| record.zones.contains(&record::text(zone)))
-        && selection.hosts.iter().all(|zone| record.hosts.contains_key(&record::text(zone)))
+    let is_same = selection.zones.iter().all(|zone| record.zones.contains(&domain(zone)))
+        && selection.hosts.iter().all(|zone| record.hosts.contains_key(&domain(zone)))
         && (name_servers.is_empty() || name_servers == record.name_servers);
     is_same.then_some(()).ok_or_else(|| {
         let (zones, config) = (record.all_zones().collect::<Vec<_>>().join(", "), record.config.display());

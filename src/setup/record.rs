@@ -1,19 +1,18 @@
-//! Decisions of `signpost init`, which later runs read again, and the text of the files that follow from them.
+//! Decisions of `signpost init --local`, which later runs read again, and the configuration that follows from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 
-use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use signpost_core::dns::names::Name;
 use signpost_core::model::probe_spec::RECOMMENDED_PROBE;
 use signpost_core::model::{HostName, Label};
 use signpost_core::settings::NameServer;
 
-use super::accounts::{Account, NAMESPACE};
+use super::accounts::NAMESPACE;
+use super::text::{domain, list, scalar};
 use super::{Cluster, ContextChoice, ContextSelection};
 
 /// Directory of the kubeconfigs and the record, beside the configuration file.
@@ -53,21 +52,9 @@ pub(super) struct RecordedCluster {
     pub token_secret: String,
     /// UID of the namespace kube-system.
     pub uid: String,
-    pub region: Option<String>,
-    pub availability_zones: Vec<String>,
     pub has_public_address: bool,
-    /// Private networks whose load balancers are published.
-    pub ingress_cidrs: Vec<IpNet>,
-    /// clusterIP for the Service of instances in this cluster; `None` if no free IPv4 address was found.
-    pub cluster_ip: Option<Ipv4Addr>,
-}
-
-/// File with a list of the clusters.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Format {
-    Configuration,
-    /// Values of the Helm chart, which have the configuration below the key `config`.
-    Values,
+    /// Further lines of the entry in `clusters`, such as the region.
+    pub settings: String,
 }
 
 impl Record {
@@ -98,7 +85,7 @@ impl Record {
             }
         }
         let mut hosts: BTreeMap<_, BTreeMap<_, BTreeSet<Label>>> =
-            zones.iter().map(|zone| (text(zone), BTreeMap::new())).collect();
+            zones.iter().map(|zone| (domain(zone), BTreeMap::new())).collect();
         // A wildcard also answers for the names below it, so its namespace needs the permission for them.
         let covered = |(wildcard, namespace): &'h (HostName, Label)| {
             let parent = Name::parse(wildcard.wildcard_parent()?).ok()?;
@@ -109,12 +96,12 @@ impl Record {
         for (name, namespace) in names.into_iter().chain(covered) {
             let enclosing = zones.iter().chain(&selection.zones).filter(|zone| name.is_at_or_below(zone));
             if let Some(claims) =
-                enclosing.max_by_key(|zone| zone.label_count()).and_then(|zone| hosts.get_mut(&text(zone)))
+                enclosing.max_by_key(|zone| zone.label_count()).and_then(|zone| hosts.get_mut(&domain(zone)))
             {
-                claims.entry(text(&name)).or_default().insert(namespace.clone());
+                claims.entry(domain(&name)).or_default().insert(namespace.clone());
             }
         }
-        Record { zones: selection.zones.iter().map(text).collect(), hosts, ..Record::default() }
+        Record { zones: selection.zones.iter().map(domain).collect(), hosts, ..Record::default() }
     }
 
     /// Returns the names of all zones, those for Services first.
@@ -137,40 +124,34 @@ impl Record {
         (1..).zip(addresses).filter_map(server).collect()
     }
 
-    pub fn file_text(&self, format: Format) -> String {
-        let clusters: String =
-            self.hub(format).into_iter().chain(&self.clusters).map(|cluster| cluster.entry(format)).collect();
-        let [zones, name_servers] =
-            [self.zone_section(format), self.name_server_section()].map(|text| format.indent(&text));
-        match format {
-            Format::Configuration => format!(
-                "# Written by `signpost init`. config/reference.yaml explains all keys. After an edit, run `signpost reload`.\n\
-                 {zones}{name_servers}\
-                 # The tokens in these kubeconfigs do not expire. Those of exporting clusters may only read.\n\
-                 clusters:\n{clusters}\
-                 # Real clients need port 53. Pods need a second listener with `view: {{internal: CLUSTER}}`.\n\
-                 listeners:\n  - addresses: [\"127.0.0.1:8053\"]\n\
-                 # Probes: a load balancer that stops accepting connections is omitted from the answers.\n\
-                 health: {{quorum: local}}\n\
-                 # `signpost drain` stores its orders in the namespace {NAMESPACE} of the cluster.\n\
-                 directives: true\n\
-                 # Snapshots, from which Signpost answers after a restart while an API server is down.\n\
-                 state: {{directory: {STATE}}}\n{}",
-                self.publish_section()
-            ),
-            Format::Values => format!(
-                "# Values of the Helm chart config/helm/signpost. `signpost init` prints the commands that install it.\n\
-                 # The accounts exist already.\n\
-                 rbac: {{create: false}}\n\
-                 config:\n{zones}{name_servers}  clusters:\n{clusters}  \
-                 health: {{quorum: local}}\n  directives: true\n"
-            ),
-        }
+    pub fn file_text(&self) -> String {
+        let clusters: String = self.clusters.iter().chain(&self.publish).map(RecordedCluster::entry).collect();
+        let clusters: String = clusters.lines().map(|line| format!("  {line}\n")).collect();
+        let (zones, name_servers, publish) = (self.zone_section(), self.name_server_section(), self.publish_section());
+        format!(
+            "# Written by `signpost init`. config/reference.yaml explains all keys. After an edit, run `signpost reload`.\n\
+             {zones}{name_servers}\
+             # The tokens in these kubeconfigs do not expire. Those of exporting clusters may only read.\n\
+             clusters:\n{clusters}\
+             # The server listens on 127.0.0.1:8053. Real clients need `listeners` with port 53 (docs/setup.md).\n\
+             # Probes: a load balancer that stops accepting connections is omitted from the answers.\n\
+             health: {{quorum: local}}\n\
+             # `signpost drain` stores its orders in the namespace {NAMESPACE} of the cluster.\n\
+             directives: true\n\
+             # Snapshots, from which Signpost answers after a restart while an API server is down.\n\
+             state: {{directory: {STATE}}}\n{publish}"
+        )
     }
 
-    /// Returns the entry of `clusters` that `publish` names. The chart adds its own, with the account of its Pods.
-    fn hub(&self, format: Format) -> Option<&RecordedCluster> {
-        self.publish.as_ref().filter(|_| matches!(format, Format::Configuration))
+    /// Reports whether the user has not edited the file with this `text`. The order of the clusters may differ.
+    pub fn has_written(&self, text: &str) -> bool {
+        let own = self.file_text();
+        let [own, found] = [&own, text].map(|text| {
+            let mut lines = Vec::from_iter(text.lines());
+            lines.sort_unstable();
+            lines
+        });
+        own == found
     }
 
     /// Returns the section `publish` of the configuration, or nothing.
@@ -180,12 +161,8 @@ impl Record {
         self.publish.as_ref().map(section).unwrap_or_default()
     }
 
-    fn zone_section(&self, format: Format) -> String {
-        let dnssec = match format {
-            _ if !self.is_signed => String::new(),
-            Format::Configuration => format!("    dnssec: {{keys: {CREDENTIALS}/keys}}\n"),
-            Format::Values => "    dnssec: {keys: /etc/signpost-keys}\n".to_owned(),
-        };
+    fn zone_section(&self) -> String {
+        let dnssec = if self.is_signed { format!("    dnssec: {{keys: {CREDENTIALS}/keys}}\n") } else { String::new() };
         let mut section = "zones:\n".to_owned();
         for zone in &self.zones {
             section += &format!(
@@ -214,7 +191,7 @@ impl Record {
 
     fn name_server_section(&self) -> String {
         let entry = |NameServer { name, addresses }: &NameServer| {
-            format!("  - {{name: {}, addresses: {}}}\n", text(name), list(addresses))
+            format!("  - {{name: {}, addresses: {}}}\n", domain(name), list(addresses))
         };
         let entries: String = self.name_servers(&self.name_servers).iter().map(entry).collect();
         if !entries.is_empty() {
@@ -230,9 +207,8 @@ impl Record {
 impl RecordedCluster {
     /// Returns a cluster without a location or addresses.
     pub fn new(cluster: &Cluster, token_secret: String) -> Self {
-        let (region, availability_zones, has_public_address, ingress_cidrs, cluster_ip) = Default::default();
         let (choice, uid) = (cluster.choice.clone(), cluster.uid.clone());
-        Self { choice, token_secret, uid, region, availability_zones, has_public_address, ingress_cidrs, cluster_ip }
+        Self { choice, token_secret, uid, has_public_address: false, settings: String::new() }
     }
 
     /// Returns the name of the cluster's kubeconfig in the directory [`CREDENTIALS`].
@@ -240,96 +216,11 @@ impl RecordedCluster {
         format!("{}.kubeconfig", self.choice.name)
     }
 
-    fn is_hub(&self) -> bool {
-        self.choice.name.as_str() == Account::SignpostPublish.name()
-    }
-
     /// Returns the cluster's lines in the list `clusters`.
-    pub fn entry(&self, format: Format) -> String {
-        let directory = match format {
-            Format::Configuration => CREDENTIALS,
-            Format::Values => "/etc/signpost-kubeconfigs",
-        };
-        let mut entry =
-            format!("  - name: {}\n    kubeconfig: {directory}/{}\n", scalar(&self.choice.name), self.kubeconfig());
-        entry.extend(self.is_hub().then_some("    export: none\n    voter: false\n"));
-        entry.extend(self.region.iter().map(|region| format!("    region: {}\n", scalar(region))));
-        if !self.availability_zones.is_empty() {
-            entry += &format!("    availabilityZones: {}\n", list(&self.availability_zones));
-        }
-        if !self.ingress_cidrs.is_empty() {
-            entry +=
-                &format!("    ingressCidrs: {}  # private addresses that all clients get\n", list(&self.ingress_cidrs));
-        }
-        format.indent(&entry)
+    pub fn entry(&self) -> String {
+        let (name, file) = (scalar(&self.choice.name), self.kubeconfig());
+        format!("- name: {name}\n  kubeconfig: {CREDENTIALS}/{file}\n{}", self.settings)
     }
-}
-
-impl Format {
-    fn indent(self, text: &str) -> String {
-        match self {
-            Format::Configuration => text.to_owned(),
-            Format::Values => text.lines().map(|line| format!("  {line}\n")).collect(),
-        }
-    }
-
-    /// Returns the content of a file, without its list of clusters, and the names in that list.
-    fn parse(self, text: &str) -> Option<(Value, Vec<String>)> {
-        let mut root: Value = serde_saphyr::from_str(text).ok()?;
-        let clusters = match self {
-            Format::Configuration => root.pointer_mut("/clusters")?.take(),
-            Format::Values => root.pointer_mut("/config/clusters")?.take(),
-        };
-        let names = clusters.as_array().into_iter().flatten().filter_map(|cluster| cluster["name"].as_str());
-        Some((root, names.map(str::to_owned).collect()))
-    }
-
-    /// Returns the text of a file with the cluster added to its list, or removed from it. All other lines stay as they are.
-    /// Returns `None` if the user's edits prevent this.
-    pub fn edit(self, text: &str, cluster: &RecordedCluster, is_wanted: bool) -> Option<String> {
-        let (rest, mut names) = self.parse(text)?;
-        let (name, entry) = (cluster.choice.name.to_string(), cluster.entry(self));
-        if names.contains(&name) == is_wanted {
-            return Some(text.to_owned());
-        }
-        let edited = if is_wanted {
-            // The order is that of `Record::file_text`, so that a removal recognises an unedited file.
-            names.insert(if cluster.is_hub() { 0 } else { names.len() }, name);
-            let (head, inside) = (self.indent("clusters:\n"), self.indent("  \n").replace('\n', ""));
-            let mut lines: Vec<String> = text.lines().map(|line| format!("{line}\n")).collect();
-            let start = lines.iter().position(|line| *line == head)?;
-            let is_content = |line: &String| !line.trim().is_empty() && !line.trim().starts_with('#');
-            let block = lines.iter().enumerate().skip(start + 1).filter(|(_, line)| is_content(line));
-            let last = block.take_while(|(_, line)| line.starts_with(&inside)).last().map_or(start, |(at, _)| at);
-            lines.insert(1 + if cluster.is_hub() { start } else { last }, entry);
-            lines.concat()
-        } else {
-            names.retain(|other| *other != name);
-            // Keys that the user has added to the entry would otherwise move to the previous cluster.
-            let (before, after) = text.split_once(&entry)?;
-            let next = after.lines().find(|line| !line.trim().is_empty() && !line.trim().starts_with('#'));
-            let has_more_keys = next.is_some_and(|line| line.starts_with(self.indent("   \n").trim_end_matches('\n')));
-            (!has_more_keys).then(|| [before, after].concat())?
-        };
-        (self.parse(&edited)? == (rest, names)).then_some(edited)
-    }
-}
-
-/// Returns a domain name without its final dot.
-pub(super) fn text(name: &Name) -> String {
-    name.to_string().trim_end_matches('.').to_owned()
-}
-
-/// Returns a YAML string. It has quotes if Helm would otherwise read a number or a boolean, or if it contains a colon.
-fn scalar(value: impl ToString) -> String {
-    let text = value.to_string();
-    let is_keyword = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"].contains(&&*text.to_lowercase());
-    let is_plain = text.starts_with(char::is_alphabetic) && !text.contains(':') && !is_keyword;
-    if is_plain { text } else { format!("\"{text}\"") }
-}
-
-fn list(values: impl IntoIterator<Item: ToString>) -> String {
-    format!("[{}]", values.into_iter().map(scalar).collect::<Vec<_>>().join(", "))
 }
 
 #[cfg(test)]
@@ -353,11 +244,8 @@ mod tests {
             choice: ContextChoice::named_after(name),
             token_secret: String::new(),
             uid: name.to_owned(),
-            region: Some("1".to_owned()),
-            availability_zones: Vec::new(),
             has_public_address: false,
-            ingress_cidrs: vec!["fd00::/64".parse().unwrap()],
-            cluster_ip: None,
+            settings: String::new(),
         }
     }
 
@@ -387,40 +275,13 @@ mod tests {
         std::fs::create_dir(directory.path().join(CREDENTIALS)).unwrap();
         std::fs::write(directory.path().join(CREDENTIALS).join("on.kubeconfig"), "").unwrap();
         let path = directory.path().join("signpost.yaml");
-        let with_example = record.file_text(Format::Configuration).replace("# nameServers:\n# ", "nameServers:\n");
+        let with_example = record.file_text().replace("# nameServers:\n# ", "nameServers:\n");
         record.name_servers = vec!["2001:db8::1".parse().unwrap()];
-        for text in [with_example, record.file_text(Format::Configuration)] {
+        for text in [with_example, record.file_text()] {
             std::fs::write(&path, &text).unwrap();
             let config = crate::config::load(&path).unwrap_or_else(|errors| panic!("{errors}\n{text}"));
             assert_eq!(config.name_servers[0].name.to_string(), "ns1.fed.example.com.");
             assert!(config.zones[1].probe.is_some() && config.health.is_some());
         }
-    }
-
-    #[test]
-    fn a_hub_can_be_added_later() {
-        let (format, hub) = (Format::Configuration, cluster("signpost-publish"));
-        let before = Record { clusters: vec![cluster("a")], ..record("fed.example.com", &[], &[]) };
-        let edited = format.edit(&before.file_text(format), &hub, true).unwrap();
-        assert!(edited.contains("signpost-publish.kubeconfig\n    export: none\n    voter: false\n"), "{edited}");
-        let after = Record { publish: Some(hub), ..before };
-        assert_eq!(edited + &after.publish_section(), after.file_text(format));
-    }
-
-    #[test]
-    fn adding_and_removing_a_cluster_keeps_the_edits_of_the_user() {
-        let one = Record { clusters: vec![cluster("a")], ..record("fed.example.com", &[], &[]) };
-        let two = Record { clusters: vec![cluster("a"), cluster("b")], ..one.clone() };
-        for format in [Format::Configuration, Format::Values] {
-            let [one, two] =
-                [&one, &two].map(|record| record.file_text(format).replace("local", "majority") + "# mine\n");
-            assert_eq!(format.edit(&one, &cluster("b"), true), Some(two.clone()));
-            assert_eq!(format.edit(&two, &cluster("b"), true), Some(two.clone()));
-            assert_eq!(format.edit(&two, &cluster("b"), false), Some(one));
-            let entry = cluster("b").entry(format);
-            let weighted = two.replace(&entry, &(entry.clone() + &format.indent("    weight: 0\n")));
-            assert_eq!(format.edit(&weighted, &cluster("b"), false), None);
-        }
-        assert_eq!(Format::Configuration.edit("clusters: [{name: a}]\n", &cluster("b"), true), None);
     }
 }

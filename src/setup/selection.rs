@@ -20,8 +20,8 @@ pub struct ContextSelection {
     /// Zone for the Services of type LoadBalancer, which get the names SERVICE.NAMESPACE.ZONE.
     #[arg(long = "zone", value_name = "ZONE", value_parser = zone_name)]
     pub(super) zones: Vec<Name>,
-    /// Zone for the host names of Ingresses and routes, such as example.com. Can be repeated.
-    #[arg(long, value_name = "ZONE", value_parser = zone_name)]
+    /// Domain of the host names of Ingresses and routes, such as example.com. Can be repeated.
+    #[arg(long, value_name = "DOMAIN", value_parser = zone_name)]
     pub(super) hosts: Vec<Name>,
     /// Context of your kubeconfig. Repeat it for each cluster. NAME is the cluster's name in Signpost; by default it
     /// follows from the context.
@@ -66,6 +66,28 @@ impl ContextSelection {
             }
         }
         Ok(())
+    }
+
+    /// Returns the clusters that a run concerns: those in the options, or else all that are known. A known context keeps its
+    /// name and its kubeconfig, unless the options give others.
+    pub(super) fn choose(&self, known: &[ContextChoice]) -> Result<Vec<ContextChoice>, String> {
+        self.check_distinct()?;
+        let given = self.kubeconfig.as_ref().map(|file| std::path::absolute(file).unwrap_or_else(|_| file.clone()));
+        let complete = |choice: &ContextChoice| {
+            let has_own_name = choice.name != ContextChoice::named_after(&choice.context).name;
+            let same = known.iter().find(|known| {
+                let is_same_file = given.is_none() || known.kubeconfig == given;
+                known.context == choice.context && is_same_file && (!has_own_name || known.name == choice.name)
+            });
+            same.cloned().unwrap_or_else(|| ContextChoice { kubeconfig: given.clone(), ..choice.clone() })
+        };
+        Ok(match (&self.contexts[..], &given) {
+            ([], None) => known.to_vec(),
+            ([], Some(_)) => {
+                known.iter().map(|choice| ContextChoice { kubeconfig: given.clone(), ..choice.clone() }).collect()
+            }
+            (contexts, _) => contexts.iter().map(complete).collect(),
+        })
     }
 
     /// Returns the configuration of a trial. Only this machine reaches its listener, so it hides no address and no host name.

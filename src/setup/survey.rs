@@ -1,15 +1,16 @@
 //! Region, addresses and host names that a cluster has, from which `signpost init` proposes the configuration.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use signpost_core::index::{Object, ObjectKind, Requirement};
 use signpost_core::location::is_special_purpose;
-use signpost_core::model::{ClusterAddress, ClusterPlace, Gateway, HostName, Label, Route, ServiceKey};
+use signpost_core::model::{ClusterPlace, Gateway, HostName, Label, Route, ServiceKey};
 use signpost_core::settings::ClusterConfig;
 use signpost_kube::Collection;
 
+use super::text::{list as yaml_list, scalar};
 use super::{Cluster, ContextChoice, ContextSelection};
 use crate::source::convert::{self, Converted};
 use crate::source::kube::{collection, fetch_place};
@@ -26,8 +27,6 @@ pub(super) struct Survey {
     pub has_public_address: bool,
     /// Service of type LoadBalancer with an address, for an example.
     pub example: Option<ServiceKey>,
-    /// Free clusterIP for the Service of instances in this cluster.
-    pub free_cluster_ip: Option<Ipv4Addr>,
 }
 
 impl Survey {
@@ -60,7 +59,6 @@ impl Survey {
                 survey.add_load_balancer(&addresses.ips, !addresses.hostnames.is_empty());
             }
         }
-        let (mut cluster_ips, mut first_ip) = (BTreeSet::<IpAddr>::new(), None);
         for object in objects {
             if let Object::Route(route) = object {
                 survey.add_route(route, &gateways);
@@ -73,18 +71,40 @@ impl Survey {
             if is_assigned && (!service.ingress.is_empty() || !service.hostnames.is_empty()) {
                 survey.example.get_or_insert_with(|| service.key.clone());
             }
-            let ClusterAddress::Virtual(addresses) = &service.cluster_address else { continue };
-            cluster_ips.extend(addresses);
-            if (service.key.namespace.as_str(), service.key.name.as_str()) == ("default", "kubernetes") {
-                first_ip = addresses.first().copied();
-            }
-        }
-        // Kubernetes assigns the lowest addresses of its range last, so that users can choose among them (KEP-3070).
-        if let Some(IpAddr::V4(first)) = first_ip {
-            let mut candidates = (52..100).map(|offset| Ipv4Addr::from(u32::from(first) + offset));
-            survey.free_cluster_ip = candidates.find(|address| !cluster_ips.contains(&IpAddr::V4(*address)));
         }
         survey
+    }
+
+    /// Returns the lines for the entry of the cluster `name` in `clusters`, and adds sentences about them to `notes`.
+    ///
+    /// `has_public_address` is true if any cluster has a public load balancer. Private addresses are then probably internal
+    /// ones, and are not published.
+    pub fn settings(&self, name: &Label, has_public_address: bool, notes: &mut Vec<String>) -> String {
+        let ClusterPlace { region, availability_zones } = &self.place;
+        notes.push(match region {
+            Some(region) => format!("{name} is in the region {}.", region.0),
+            None => {
+                format!("The nodes of {name} have no region label. To sort clusters by distance, add the key `region`.")
+            }
+        });
+        let mut lines = region.as_ref().map(|region| format!("  region: {}\n", scalar(&region.0))).unwrap_or_default();
+        if !availability_zones.is_empty() {
+            lines += &format!("  availabilityZones: {}\n", yaml_list(availability_zones.iter().map(|zone| &zone.0)));
+        }
+        match self.private_networks.first() {
+            None => {}
+            Some(network) if has_public_address => notes.push(format!(
+                "Private addresses of {name}, such as those in {network}, are not published. See `ingressCidrs`."
+            )),
+            Some(network) => {
+                notes.push(format!(
+                    "No load balancer has a public address, so answers contain private ones, such as those in {network}."
+                ));
+                let networks = yaml_list(&self.private_networks);
+                lines += &format!("  ingressCidrs: {networks}  # private addresses that all clients get\n");
+            }
+        }
+        lines
     }
 
     fn add_route(&mut self, route: &Route, gateways: &[&Gateway]) {

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use crate::publish::{CRD_URL, documented_commands, install_crd, start_publish};
 
 const DEADLINE: Duration = Duration::from_secs(90);
-const INIT: &str = "init --yes --zone fed.example.com --context";
+const INIT: &str = "init --local --yes --zone fed.example.com --context";
 
 /// User with a kubeconfig and an empty working directory.
 struct Newcomer {
@@ -108,7 +108,10 @@ fn invalid_input_changes_nothing_and_an_interrupted_run_is_completed() {
     ] {
         user.assert_error(&format!("{INIT} berlin --context {context}"), expected);
     }
-    user.assert_error("init --zone fed.example.com --context berlin", "nothing was changed: answer y, or use --yes");
+    user.assert_error(
+        "init --local --zone fed.example.com --context berlin",
+        "nothing was changed: answer y, or use --yes",
+    );
     fs::write(user.path("signpost.yaml"), "mine").expect("a writable directory");
     user.assert_error(&format!("{INIT} berlin"), "signpost.yaml exists, and `signpost init` has not written it");
     user.assert_error("kubeconfig --context berlin signpost.yaml", "Signpost has not written it");
@@ -117,7 +120,7 @@ fn invalid_input_changes_nothing_and_an_interrupted_run_is_completed() {
     assert_eq!((user.file_count(), accounts(&clusters[0]), accounts(&clusters[1])), (0, String::new(), String::new()));
 
     // Oregon stops after the plan, so that Ctrl-C arrives between the two clusters.
-    let mut child = user.start("init --zone fed.example.com --context berlin --context oregon");
+    let mut child = user.start("init --local --zone fed.example.com --context berlin --context oregon");
     let mut plan = BufReader::new(child.stdout.take().expect("a pipe"));
     plan.read_until(b'?', &mut Vec::new()).expect("the question");
     clusters[1].pause();
@@ -136,11 +139,7 @@ fn invalid_input_changes_nothing_and_an_interrupted_run_is_completed() {
     assert!(second.starts_with("Cluster oregon") && !second.contains("Cluster berlin"), "{second}");
     assert!(user.run(&line).expect("a third run succeeds").starts_with("Nothing to change.\n"));
     assert!(user.run("check").expect("a valid configuration").ends_with("signpost.yaml is valid\n"));
-    let ignored = user.command("sh").args(["-c", "git init -q . && git status --short --untracked-files=all"]).output();
-    assert_eq!(
-        String::from_utf8_lossy(&ignored.expect("git runs").stdout),
-        "?? signpost-values.yaml\n?? signpost.yaml\n"
-    );
+    check_that_git_takes_no_secrets(&user);
 
     // A context that now leads to another cluster deletes nothing there.
     user.set_context("oregon", &berlin);
@@ -167,8 +166,21 @@ fn invalid_input_changes_nothing_and_an_interrupted_run_is_completed() {
     assert!(removal.contains("The accounts in berlin stay, because the Secret signpost/signpost-token-"), "{removal}");
     assert_eq!((user.file_count(), accounts(&clusters[1]).as_str()), (1, ""), "only .git remains");
     assert!(colleague.run("init").expect("the other setup is complete").starts_with("Nothing to change.\n"));
+    assert!(user.run("init --remove").expect("a removal can be repeated").starts_with("Nothing to change.\n"));
     // The test bed has created this namespace, so it is not deleted.
     clusters[1].kubectl(&["get", "namespace", "signpost"]);
+}
+
+fn check_that_git_takes_no_secrets(user: &Newcomer) {
+    for line in ["keys generate --zone a.example", "keys generate --zone b.example --directory .", "keys peer a[1].key"]
+    {
+        user.run(line).expect(line);
+    }
+    let ignored = user
+        .command("sh")
+        .args(["-c", "git init -q . && git status --short --untracked-files=all && rm -r keys a*.key b.* .gitignore"])
+        .output();
+    assert_eq!(String::from_utf8_lossy(&ignored.expect("git runs").stdout), "?? .gitignore\n?? signpost.yaml\n");
 }
 
 /// kind and MetalLB give load balancers private addresses.
@@ -179,44 +191,49 @@ fn the_printed_commands_install_the_chart_for_a_private_cluster() {
     cluster.apply(&workload("shop", "cart", 1));
     cluster.set_ingress("shop", "cart", &["172.18.255.200"]);
     let user = Newcomer::new(&[("kind-berlin", cluster.kubeconfig_text(User::Admin))]);
-    let output = user.run(&format!("{INIT} kind-berlin --name-server 192.0.2.7 --dnssec")).expect("the setup succeeds");
-    assert!(output.contains("  ns1.fed.example.com. 3600 IN A 192.0.2.7\n"), "{output}");
+    let shell = |commands: &str| {
+        let path = format!("{}:{}", testbed_directory().display(), std::env::var("PATH").expect("PATH is set"));
+        let output = user.command("sh").args(["-ec", commands]).env("PATH", path).output().expect("the shell runs");
+        assert!(output.status.success(), "{commands}{}", String::from_utf8_lossy(&output.stderr));
+    };
+    // The test bed has its own roles in this namespace.
+    cluster.kubectl(&["delete", "namespace", "signpost"]);
+
+    // The chart also takes the file of a trial, whose token must then stay.
+    user.run(&format!("{INIT} kind-berlin --name-server 192.0.2.7 --dnssec")).expect("the setup succeeds");
+    let (helm, chart) = ("helm --kube-context kind-berlin -n signpost", repository().join("config/helm/signpost"));
+    shell(&format!(
+        "{helm} install mine {} -f signpost.yaml --set cluster=kind-berlin,chart.rbac.create=false
+         kubectl -n signpost create secret generic signpost-kubeconfigs --from-file signpost-credentials/kind-berlin.kubeconfig",
+        chart.display()
+    ));
+    user.assert_error("init --yes --remove", "the release mine has the token of kind-berlin");
+    let init = "init --yes --print --zone fed.example.com --context kind-berlin --image signpost:1.10";
+    user.assert_error(init, "this directory is set up with --local");
+    user.assert_error(&format!("{init} --config other/signpost.yaml"), "Signpost runs there with another file");
+    shell(&format!("{helm} uninstall mine"));
+    assert!(user.run("init --yes --remove").expect("no release").contains("The accounts in kind-berlin stay"));
+    user.assert_error(init, "Signpost's accounts exist");
+    cluster.kubectl(&["-n", "signpost", "delete", "secret/signpost-kubeconfigs"]);
+    wait_for("the end of the accounts", DEADLINE, || {
+        user.run("init --yes --remove --context kind-berlin")?;
+        check_equal(accounts(&cluster), String::new())
+    });
+
+    for step in ["create the load balancers", "start the pods"] {
+        let output = user.run(init).unwrap_or_else(|error| panic!("{error}"));
+        assert!(output.contains(step), "{output}");
+        shell(output.lines().find(|line| line.starts_with("helm ")).expect(&output));
+        cluster.schedule_pods();
+        cluster.set_ingress("signpost", "signpost-public", &["172.18.255.201"]);
+        cluster.set_ingress("signpost", "signpost-peer", &["172.18.255.202"]);
+    }
+    cluster.kubectl(&["-n", "signpost", "rollout", "status", "deployment/signpost"]);
+    let output = user.run(init).expect("the setup is complete");
+    assert!(output.contains("leave the forwarding to you") && output.ends_with(" IN A 172.18.255.201\n"), "{output}");
     let config = signpost::config::load(&user.path("signpost.yaml")).expect("a valid configuration");
     assert_eq!(config.clusters[0].ingress.everywhere, ["172.18.255.0/24".parse().expect("a CIDR")]);
-
-    let keys = &config.zones[0].dnssec.as_ref().expect("the zone is signed").keys;
-    assert!(output.contains(&keys.active.ds_record(&config.zones[0].name)), "{output}");
-
-    assert!(output.contains("Warning for kind-berlin: other clusters cannot reach 127.0.0.1."), "{output}");
-    let commands = output.split_once("in kind-berlin:\n").and_then(|(_, rest)| rest.split_once("If that succeeds"));
-    let (commands, corefile) = commands.expect("commands and a block for CoreDNS");
-    // The test bed has no scheduler, so the pods would never be ready. A second run must also work.
-    let commands = &commands.replace(" --wait", "").repeat(2);
-    let path = format!("{}:{}", testbed_directory().display(), std::env::var("PATH").expect("PATH is set"));
-    let installed = user.command("sh").args(["-ec", commands]).env("PATH", path).current_dir(repository()).output();
-    let installed = installed.expect("the shell runs");
-    assert!(installed.status.success(), "{commands}{}", String::from_utf8_lossy(&installed.stderr));
-    let get = |object: &str, template: &str| cluster.kubectl(&["-n", "signpost", "get", object, "-o", template]);
-    assert!(
-        corefile.contains(&format!("forward . {}\n", get("service/signpost", "jsonpath={.spec.clusterIP}"))),
-        "{corefile}"
-    );
-    let file = user.path("in-pod.yaml");
-    let content = |secret, key| get(secret, &format!(r#"go-template={{{{index .data "{key}" | base64decode}}}}"#));
-    let mounted = get("deployment/signpost", "jsonpath={..secretName} {..mountPath}");
-    assert!(mounted.contains(" signpost-keys ") && mounted.contains(" /etc/signpost-keys "), "{mounted}");
-    fs::write(user.path("fed.example.com.json"), content("secret/signpost-keys", "fed.example.com.json"))
-        .and_then(|()| {
-            fs::write(&file, content("secret/signpost-config", "signpost.yaml").replace("/etc/signpost-keys", "."))
-        })
-        .expect("a writable directory");
-    let in_pod = signpost::config::load(&file).unwrap_or_else(|errors| panic!("{errors}"));
-    assert_eq!(in_pod.clusters[0].source, signpost_core::settings::ClusterSource::InCluster);
-    assert_eq!(in_pod.zones[0].dnssec.as_ref().map(|dnssec| &dnssec.keys), Some(keys));
-    assert!(in_pod.listeners[0].policy.view.is_internal() && in_pod.name_servers.len() == 1);
-    assert!(
-        user.run("init --yes --remove").expect("the removal succeeds").contains("The accounts in kind-berlin stay")
-    );
+    user.assert_error("init --print --image signpost:2", "--image differs from signpost.yaml");
 }
 
 /// k3s calls every context `default`, and its users keep one kubeconfig for each cluster.
@@ -230,11 +247,7 @@ fn contexts_with_the_same_name_in_separate_files_stay_apart() {
         cluster.kubectl(&["delete", "namespace", "signpost"]);
         let name = &cluster.name;
         fs::write(user.path(name), cluster.kubeconfig_text(User::Admin)).expect("a writable directory");
-        let output = user.run(&format!("{INIT} {name}=x --kubeconfig {name}")).expect("the setup succeeds");
-        assert!(
-            output.contains(&format!("helm --kubeconfig {} --kube-context x ", user.path(name).display())),
-            "{output}"
-        );
+        user.run(&format!("{INIT} {name}=x --kubeconfig {name}")).expect("the setup succeeds");
     }
     user.run("drain b --no-wait").expect("the drain finds the user's credentials");
     let drains = |n: usize| clusters[n].kubectl(&["-n", "signpost", "get", "configmaps", "-o", "name"]);

@@ -20,7 +20,10 @@ use signpost_testkit::repository;
 
 /// Deadline for Kubernetes' controllers to process an object. It allows for a loaded machine.
 const DEADLINE: Duration = Duration::from_secs(90);
-pub const MODES: [&str; 2] = ["stub", "public"];
+/// Values without and with the Service for the Internet.
+pub const VARIANTS: [&str; 2] = [INTERNAL, PUBLIC];
+pub const INTERNAL: &str = "chart.publicService.create=false";
+pub const PUBLIC: &str = "chart.publicService.create=true";
 /// Labels that only the chart adds.
 const CHART_LABELS: [&str; 4] =
     ["helm.sh/chart", "app.kubernetes.io/managed-by", "app.kubernetes.io/instance", "app.kubernetes.io/version"];
@@ -52,16 +55,15 @@ fn run(program: &str, arguments: &[&str], input: &str) -> Result<String, String>
 }
 
 /// Renders the chart with the example's values and further arguments.
-fn try_chart(mode: &str, more: &[&str]) -> Result<String, String> {
-    let mode = format!("mode={mode}");
+pub fn try_chart(variant: &str, more: &[&str]) -> Result<String, String> {
     let fixed =
-        ["template", "a-release", "config/helm/signpost", "--values", "config/helm/example.yaml", "--set", &mode];
+        ["template", "a-release", "config/helm/signpost", "--values", "config/helm/example.yaml", "--set", variant];
     run("helm", &[&fixed, more].concat(), "")
 }
 
-pub fn chart(mode: &str) -> String {
-    let more = ["--namespace", "signpost", "--set", "namespace.create=true"];
-    try_chart(mode, &more).unwrap_or_else(|output| panic!("helm template, {mode}: {output}"))
+pub fn chart(variant: &str) -> String {
+    let more = ["--namespace", "signpost", "--set", "chart.namespace.create=true"];
+    try_chart(variant, &more).unwrap_or_else(|output| panic!("helm template, {variant}: {output}"))
 }
 
 pub fn documents(text: &str) -> Vec<Value> {
@@ -99,10 +101,10 @@ fn comparable(text: &str) -> BTreeMap<(String, String), Value> {
 #[ignore = "needs the test bed: run `make test`"]
 fn the_chart_has_the_accounts_and_roles_of_config_rbac() {
     let shipped = comparable(include_str!("../../config/rbac/rbac.yaml"));
-    for mode in MODES {
-        let mut chart = comparable(&chart(mode));
+    for variant in VARIANTS {
+        let mut chart = comparable(&chart(variant));
         chart.retain(|(kind, _), _| kind.contains("Role") || kind == "ServiceAccount" || kind == "Namespace");
-        assert_eq!(chart, shipped, "{mode}");
+        assert_eq!(chart, shipped, "{variant}");
     }
 }
 
@@ -125,12 +127,12 @@ fn only_the_monitoring_namespace_may_reach_the_admin_port() {
         let is_wanted = |object: &Value| object["kind"] == "NetworkPolicy" && object["metadata"]["name"] == name;
         documents(text).into_iter().find(is_wanted).unwrap_or_else(|| panic!("no policy {name}"))
     };
-    let text = chart("stub");
+    let text = chart(INTERNAL);
     assert_eq!(admitted(&policy(&text, "signpost"), "admin"), [from(&["monitoring"])]);
     assert_eq!(admitted(&policy(&text, "signpost"), "dns-udp"), [Value::Null], "queries come from everywhere");
     let configured = |namespace: &str| {
-        let value = format!("networkPolicy.monitoringNamespace={namespace}");
-        let text = try_chart("stub", &["--set", &value]).unwrap_or_else(|output| panic!("{output}"));
+        let value = format!("chart.monitoring.namespace={namespace}");
+        let text = try_chart(INTERNAL, &["--set", &value]).unwrap_or_else(|output| panic!("{output}"));
         admitted(&policy(&text, "signpost"), "admin")
     };
     assert_eq!(configured("prometheus"), [from(&["prometheus"])]);
@@ -144,20 +146,29 @@ fn only_the_monitoring_namespace_may_reach_the_admin_port() {
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
 fn only_acme_clients_in_the_cluster_may_reach_the_port_for_updates() {
-    assert!(!chart("public").contains("acme"));
-    let objects = comparable(&try_chart("public", &["--set", "config.acme.keys[0].name=a"]).expect("valid values"));
+    assert!(!chart(PUBLIC).contains("acme"));
+    let objects = comparable(
+        &try_chart(
+            PUBLIC,
+            &[
+                "--set",
+                "acme.listen=127.0.0.1:1,acme.keys[0].name=a,acme.keys[0].secretFile=/a,acme.keys[0].suffixes={a}",
+            ],
+        )
+        .expect("valid values"),
+    );
     let object = |kind: &str, name: &str| &objects[&(kind.to_owned(), name.to_owned())];
-    assert!(decoded(object("Secret", "signpost-config-public"), "signpost.yaml").contains("listen: 0.0.0.0:8054"));
+    assert!(decoded(object("Secret", "signpost-config"), "signpost.yaml").contains("listen: 0.0.0.0:8054"));
     assert!(!object("Service", "signpost-public").to_string().contains("acme"));
-    let service = &object("Service", "signpost-public-acme")["spec"];
+    let service = &object("Service", "signpost-acme")["spec"];
     assert_eq!(service["type"], "ClusterIP");
-    let ports = &object("Deployment", "signpost-public")["spec"]["template"]["spec"]["containers"][0]["ports"];
+    let ports = &object("Deployment", "signpost")["spec"]["template"]["spec"]["containers"][0]["ports"];
     let clients = [json!([{"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "cert-manager"}}}])];
     for (n, protocol) in ["UDP", "TCP"].into_iter().enumerate() {
         let name = service["ports"][n]["targetPort"].as_str().expect("a name");
         let port = json!({"name": name, "containerPort": 8054, "protocol": protocol});
         assert!(ports.as_array().expect("ports").contains(&port), "{ports}");
-        assert_eq!(admitted(object("NetworkPolicy", "signpost-public"), name), clients);
+        assert_eq!(admitted(object("NetworkPolicy", "signpost"), name), clients);
     }
 }
 
@@ -165,19 +176,19 @@ fn only_acme_clients_in_the_cluster_may_reach_the_port_for_updates() {
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
 fn no_shipped_account_may_change_the_configuration() {
-    for (mode, text) in MODES.map(|mode| (mode, chart(mode))) {
+    for (variant, text) in VARIANTS.map(|variant| (variant, chart(variant))) {
         let objects = documents(&text);
-        assert!(objects.iter().all(|object| object["kind"] != "ConfigMap"), "{mode}: {text}");
+        assert!(objects.iter().all(|object| object["kind"] != "ConfigMap"), "{variant}: {text}");
         let deployment = objects.iter().find(|object| object["kind"] == "Deployment").expect("a Deployment");
         let volumes = deployment["spec"]["template"]["spec"]["volumes"].as_array().expect("volumes");
-        assert!(volumes.iter().all(|volume| volume["configMap"].is_null()), "{mode}: {volumes:?}");
+        assert!(volumes.iter().all(|volume| volume["configMap"].is_null()), "{variant}: {volumes:?}");
         let mut rules = 0;
         for rule in objects.iter().filter_map(|object| object["rules"].as_array()).flatten() {
             let resources = rule["resources"].as_array().expect("resources");
-            assert!(!resources.iter().any(|name| name == "secrets" || name == "*"), "{mode}: {rule}");
+            assert!(!resources.iter().any(|name| name == "secrets" || name == "*"), "{variant}: {rule}");
             rules += 1;
         }
-        assert!(rules > 5, "{mode}: {rules} rules");
+        assert!(rules > 5, "{variant}: {rules} rules");
     }
 }
 
@@ -190,8 +201,8 @@ fn the_manifests_contain_no_tokens_and_the_account_for_registrations_is_separate
         let text = run("kubectl", &["kustomize", path], "").unwrap_or_else(|output| panic!("{output}"));
         assert!(!documents(&text).iter().any(is_token), "{path}");
     }
-    assert!(!documents(&chart("stub")).iter().any(is_token));
-    let requested = try_chart("stub", &["--set", "rbac.tokens=true"]).expect("valid values");
+    assert!(!documents(&chart(INTERNAL)).iter().any(is_token));
+    let requested = try_chart(INTERNAL, &["--set", "chart.rbac.tokens=true"]).expect("valid values");
     assert_eq!(documents(&requested).iter().filter(|object| is_token(object)).count(), 2);
 
     let text = run("kubectl", &["kustomize", "config/rbac/registration"], "").expect("valid manifests");
@@ -318,10 +329,9 @@ fn invalid_parts_are_rejected_with_a_reason() {
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
 fn helm_lint_accepts_the_chart_and_versions_match() {
-    for mode in MODES {
+    for variant in VARIANTS {
         let words = ["lint", "--strict", "config/helm/signpost", "--values", "config/helm/example.yaml", "--set"];
-        let output =
-            run("helm", &[&words[..], &[&format!("mode={mode}")]].concat(), "").expect("the chart has no findings");
+        let output = run("helm", &[&words[..], &[variant]].concat(), "").expect("the chart has no findings");
         assert!(output.contains("0 chart(s) failed") && !output.contains("[WARNING]"), "{output}");
     }
     let chart: Value = serde_saphyr::from_str(
@@ -335,90 +345,88 @@ fn helm_lint_accepts_the_chart_and_versions_match() {
 #[ignore = "needs the test bed: run `make test`"]
 fn invalid_values_are_rejected_with_a_reason() {
     for (set, reason) in [
-        ("mode=both", "'/mode': value must be one of 'stub', 'public', 'publish'"),
-        ("replica=3", "additional properties 'replica' not allowed"),
-        ("replicas=0", "'/replicas': minimum: got 0, want 1"),
-        ("replicas=two", "'/replicas': got string, want integer"),
-        ("image.tag=a tag", "'/image/tag': 'a tag' does not match pattern"),
-        ("image.tag=latest", "image.tag: latest can change at any time; set a version"),
-        ("service.clusterIP=ten", "'/service/clusterIP': 'ten' does not match pattern"),
-        ("stateSize=much", "'/stateSize': 'much' does not match pattern"),
-        ("podDisruptionBudget.maxUnavailable=0", "'/podDisruptionBudget/maxUnavailable'"),
-        ("config.zone=a", "'/config': additional properties 'zone' not allowed"),
-        ("config.zones=null", "'/config'"),
-        ("config.clusters[0].name=Cluster", "'/config/clusters/0/name': 'Cluster' does not match pattern"),
-        ("config.zones[0].file=other.zone", "config.zones[0].file: \"other.zone\" is not a key of `files`"),
-        ("config.clusters[0].inCluster=false", "mode stub needs one cluster with `inCluster: true`"),
-        ("files.signpost\\.yaml=a", "files: signpost.yaml is generated from `config`; set the value there"),
+        ("chart.mode=both", "'/chart/mode': value must be one of 'serve', 'publish'"),
+        ("chart.replica=3", "additional properties 'replica' not allowed"),
+        ("chart.replicas=0", "'/chart/replicas': minimum: got 0, want 1"),
+        ("chart.clusters[0].name=a,chart.clusters[0].replicas=two", "'/chart/clusters/0/replicas': got string"),
+        ("chart.image.tag=a tag", "'/chart/image/tag': 'a tag' does not match pattern"),
+        ("chart.image.tag=latest", "chart.image.tag: latest can change at any time; set a version"),
+        ("chart.service.clusterIP=ten", "'/chart/service/clusterIP': 'ten' does not match pattern"),
+        ("chart.stateSize=much", "'/chart/stateSize': 'much' does not match pattern"),
+        ("chart.podDisruptionBudget.maxUnavailable=0", "'/chart/podDisruptionBudget/maxUnavailable'"),
+        ("chart.files.signpost\\.yaml=a", "chart.files: pass signpost.yaml with --values instead"),
+        ("zones[0].tll=5", "'/zones/0': additional properties 'tll' not allowed"),
+        ("health.quorum=most", "'/health/quorum'"),
+        ("clusters[0].weight=100000", "'/clusters/0/weight': maximum"),
+        ("health=null", "write `health: {}`, or omit the key"),
+        ("zones[0].file=a/b.zone", "add --set-file 'chart.files.a_b\\.zone=a/b.zone'"),
+        ("location.databases[0].file=a", "location.databases[0]: add `url`"),
+        ("location.databases[0].file=/a,location.databases[0].countries.false=a", "invalid propertyName 'false'"),
+        ("listeners[0].addresses={127.0.0.1:8053}", "a Service leads to 0.0.0.0:8053"),
+        ("clusters[0].inCluster=false", "--set cluster=NAME"),
+        ("cluster=other", "cluster: \"other\" is not in `clusters`"),
     ] {
-        let output = try_chart("stub", &["--set", set]).expect_err(set);
+        let output = try_chart(INTERNAL, &["--set", set]).expect_err(set);
         assert!(output.contains(reason), "{set}: {output}");
     }
     let output = run("helm", &["template", "a-release", "config/helm/signpost"], "").expect_err("a zone is required");
-    assert!(output.contains("'/config/zones': minItems: got 0, want 1"), "{output}");
+    assert!(output.contains("pass signpost.yaml with --values"), "{output}");
 }
 
 /// A complete schema lets Helm reject a misspelt section before a Pod is created.
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
-fn the_schemas_contain_all_sections_of_the_configurations() {
-    for (chart, reference) in [("signpost", "config/reference.yaml"), ("federation", "config/federate-reference.yaml")]
-    {
-        let schema = project_path(&format!("config/helm/{chart}/values.schema.json"));
-        let schema = fs::read_to_string(schema).expect("the file exists");
-        let schema: Value = serde_json::from_str(&schema).expect("JSON");
-        let known = schema.pointer("/properties/config/properties").and_then(Value::as_object).expect("sections");
-        let reference = fs::read_to_string(project_path(reference)).expect("the file exists");
-        let reference: Value = serde_saphyr::from_str(&reference).expect("YAML");
-        let keys = |map: &serde_json::Map<String, Value>| map.keys().cloned().collect::<BTreeSet<_>>();
-        assert_eq!(keys(known), keys(reference.as_object().expect("sections")), "{chart}");
-    }
+fn the_schema_of_the_federation_contains_all_sections_of_its_configuration() {
+    let schema = project_path("config/helm/federation/values.schema.json");
+    let schema = fs::read_to_string(schema).expect("the file exists");
+    let schema: Value = serde_json::from_str(&schema).expect("JSON");
+    let known = schema.pointer("/properties/config/properties").and_then(Value::as_object).expect("sections");
+    let reference = fs::read_to_string(project_path("config/federate-reference.yaml")).expect("the file exists");
+    let reference: Value = serde_saphyr::from_str(&reference).expect("YAML");
+    let keys = |map: &serde_json::Map<String, Value>| map.keys().cloned().collect::<BTreeSet<_>>();
+    assert_eq!(keys(known), keys(reference.as_object().expect("sections")));
 }
 
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
 fn values_end_up_in_the_deployed_objects() {
-    let config = |mode: &str, more: &[&str]| -> Value {
-        let text = try_chart(mode, more).unwrap_or_else(|output| panic!("{more:?}: {output}"));
+    let config = |variant: &str, more: &[&str]| -> Value {
+        let text = try_chart(variant, more).unwrap_or_else(|output| panic!("{more:?}: {output}"));
         let all = documents(&text);
         let secret = all.iter().find(|object| object["kind"] == "Secret").expect("a Secret");
         serde_saphyr::from_str(&decoded(secret, "signpost.yaml")).expect("YAML")
     };
     // Votes are written to the release's namespace, for which the roles grant permissions.
-    assert_eq!(config("stub", &["--namespace", "dns"])["namespace"], "dns");
-    assert_eq!(config("stub", &["--namespace", "signpost"])["health"], json!({"quorum": "majority"}));
+    assert_eq!(config(INTERNAL, &["--namespace", "dns"])["namespace"], "dns");
     // Explicit values override the defaults.
-    let given = config(
-        "stub",
-        &["--set", "config.health=null,config.limits.lameDuck=9s,config.limits.objectsPerCluster=2000000"],
-    );
-    assert!(given["health"].is_null(), "{given}");
+    let given = config(INTERNAL, &["--set", "limits.lameDuck=9s,limits.objectsPerCluster=2000000"]);
     assert_eq!(given["limits"], json!({"lameDuck": "9s", "objectsPerCluster": 2_000_000}));
-    let given = config("stub", &["--set", "config.zones[0].internalMode=all,config.listeners[0].view=external"]);
-    assert_eq!(given["zones"][0]["internalMode"], "all");
-    assert_eq!(given["listeners"], json!([{"view": "external"}]));
-    // Encrypted listeners have the view of the first listener, unless a certificate selects it.
-    let listeners = config("stub", &["--set", "tls.transports={https}"])["listeners"].take();
+    let given = config(INTERNAL, &["--set", "zones[0].internalMode=ordered,listeners[0].addresses={0.0.0.0:8053}"]);
+    assert_eq!(given["zones"][0]["internalMode"], "ordered");
+    assert_eq!(given["listeners"], json!([{"addresses": ["0.0.0.0:8053"]}]));
+    // Encrypted listeners have the view of their Service, unless a certificate selects it.
+    let listeners = config(INTERNAL, &["--set", "chart.tls.transports={https}"])["listeners"].take();
     assert_eq!((&listeners[1]["view"], &listeners[1]["transport"]), (&listeners[0]["view"], &json!("https")));
     let listeners =
-        config("public", &["--set", "tls.transports={tls,quic},tls.byCertificate=true"])["listeners"].take();
-    assert_eq!([0, 1, 2].map(|n| &listeners[n]["view"]), ["external", "byCertificate", "byCertificate"]);
-    // A changed file or configuration replaces the Pods. An annotation of the Service does not.
+        config(PUBLIC, &["--set", "chart.tls.transports={tls,quic},chart.tls.byCertificate=true"])["listeners"].take();
+    assert_eq!([1, 2, 3].map(|n| &listeners[n]["view"]), ["external", "byCertificate", "byCertificate"]);
+    assert_eq!(config(PUBLIC, &["--set", "chart.tls.transports={tls}"])["listeners"][2]["view"], "external");
+
+    // Only a change that needs a restart replaces the Pods.
     let template = |more: &[&str]| -> Value {
-        let all = documents(&try_chart("stub", more).unwrap_or_else(|output| panic!("{more:?}: {output}")));
+        let all = documents(&try_chart(INTERNAL, more).unwrap_or_else(|output| panic!("{more:?}: {output}")));
         all.into_iter().find(|object| object["kind"] == "Deployment").expect("a Deployment")["spec"]["template"].take()
     };
     let plain = template(&[]);
-    assert_ne!(template(&["--set", "files.places=10.0.0.0/8 here"]), plain);
-    assert_ne!(template(&["--set", "config.limits.lameDuck=9s"]), plain);
-    assert_eq!(template(&["--set", "service.annotations.a=b"]), plain);
-    // A second release in the same cluster can share the first one's roles.
+    assert_eq!(template(&["--set", "chart.files.a=b,limits.lameDuck=9s,zones[0].dnssec.keys=a"]), plain);
+    assert_ne!(template(&["--set", "limits.tcpConnections=99"]), plain);
+
     let kinds = |more: &[&str]| -> BTreeSet<String> {
-        let all = documents(&try_chart("public", more).unwrap_or_else(|output| panic!("{more:?}: {output}")));
+        let all = documents(&try_chart(PUBLIC, more).unwrap_or_else(|output| panic!("{more:?}: {output}")));
         all.iter().filter_map(|object| object["kind"].as_str().map(str::to_owned)).collect()
     };
     let without = ["Deployment", "NetworkPolicy", "PodDisruptionBudget", "Secret", "Service"].map(str::to_owned);
-    assert_eq!(kinds(&["--set", "rbac.create=false"]), BTreeSet::from(without));
+    assert_eq!(kinds(&["--set", "chart.rbac.create=false"]), BTreeSet::from(without));
 }
 
 /// Runs the README's commands: installation, an upgrade that replaces the Pods, and complete removal.
@@ -450,7 +458,6 @@ fn helm_installs_upgrades_and_removes_the_chart() {
     assert_eq!(install.len(), 1, "docs/deployment.md has one block with `helm install`");
     shell(install[0]);
     let example = "config/helm/signpost --namespace signpost --values config/helm/example.yaml";
-    shell(&format!("helm install outside {example} --set mode=public,rbac.create=false"));
     let generation = || {
         let words = ["-n", "signpost", "get", "deployment", "signpost", "-o", "jsonpath={.metadata.generation}"];
         cluster.kubectl(&words)
@@ -458,11 +465,8 @@ fn helm_installs_upgrades_and_removes_the_chart() {
     let first = generation();
     shell(&format!("helm upgrade signpost {example}"));
     assert_eq!(generation(), first, "an upgrade without changes must not replace the Pods");
-    shell(&format!("helm upgrade signpost {example} --set config.limits.lameDuck=6s"));
-    assert_ne!(generation(), first, "a changed configuration must replace the Pods");
-    shell("helm uninstall --namespace signpost outside");
-    // The first release keeps its objects.
-    cluster.kubectl(&["-n", "signpost", "get", "serviceaccount/signpost-pod", "role/signpost", "service/signpost"]);
+    shell(&format!("helm upgrade signpost {example} --set limits.tcpConnections=99"));
+    assert_ne!(generation(), first, "a key that needs a restart must replace the Pods");
     shell("helm uninstall --namespace signpost signpost");
     let kinds = "deployments,services,roles,rolebindings,serviceaccounts,configmaps,secrets,poddisruptionbudgets,networkpolicies";
     let left = cluster.kubectl(&["-n", "signpost", "get", kinds, "-o", "name"]);

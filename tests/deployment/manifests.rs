@@ -6,14 +6,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use signpost_testkit::cluster::Cluster;
 use signpost_testkit::dig::Dig;
 use signpost_testkit::repository;
 use signpost_testkit::signpost::{MemberSource, Setup, Signpost, ZONE, http_get};
 use signpost_testkit::{check_equal, wait_for};
 
-use crate::chart::{MODES, chart, decoded, documents};
+use crate::chart::{INTERNAL, PUBLIC, VARIANTS, chart, decoded, documents, try_chart};
 
 /// Deadline for Kubernetes' controllers to process an object. It allows for a loaded machine.
 const DEADLINE: Duration = Duration::from_secs(90);
@@ -34,44 +34,38 @@ fn of_kind<'o>(objects: &'o [Value], kind: &str) -> &'o Value {
 fn a_real_api_server_accepts_the_chart_and_creates_pods() {
     let cluster = Cluster::start("deployed");
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let file = |mode: &str| folder.path().join(mode).display().to_string();
-    for mode in MODES {
-        fs::write(file(mode), chart(mode)).expect("the directory is writable");
-        // The API server validates each field and rejects unknown ones.
-        cluster.kubectl(&["apply", "--server-side", "--validate=strict", "--force-conflicts", "-f", &file(mode)]);
-    }
-    let pods = |mode: &str| {
-        let selector = format!("app.kubernetes.io/name=signpost,app.kubernetes.io/component={mode}");
-        let words = ["-n", "signpost", "get", "pods", "--selector", &selector, "-o", "json"];
-        let list: Value = serde_json::from_str(&cluster.kubectl(&words)).expect("JSON");
-        list["items"].as_array().expect("a list").clone()
-    };
+    let file = folder.path().join("objects").display().to_string();
+    let context = json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}});
+    let own = json!({
+        "name": "cluster-1", "replicas": 3, "podLabels": {"team": "dns"}, "publicService": {"loadBalancerIP": "192.0.2.1"},
+        "extraVolumes": [{"name": "more", "emptyDir": {}}], "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}],
+        "extraEnv": [{"name": "MORE"}], "initContainers": [{"name": "first", "image": "a", "securityContext": context}],
+    });
+    let values = format!("--set-json=chart.clusters=[{own}]");
+    let text =
+        try_chart(PUBLIC, &["-n", "signpost", "--set=cluster=cluster-1,chart.namespace.create=true", &values]).unwrap();
+    fs::write(&file, &text).expect("the directory is writable");
+    // The API server validates each field and rejects unknown ones.
+    cluster.kubectl(&["apply", "--server-side", "--validate=strict", "--force-conflicts", "-f", &file]);
     // The namespace enforces the profile `restricted`, so that the API server rejects less hardened Pods.
     let label = "jsonpath={.metadata.labels.pod-security\\.kubernetes\\.io/enforce}";
     assert_eq!(cluster.kubectl(&["get", "namespace", "signpost", "-o", label]), "restricted");
-    for mode in MODES {
-        wait_for("the mode's Pods", DEADLINE, || check_equal(pods(mode).len(), 2));
-    }
+    wait_for("Pods with all additions", DEADLINE, || {
+        let pods = cluster.kubectl(&["-n", "signpost", "get", "pods", "-l", "team=dns", "-o", "jsonpath={..spec}"]);
+        check_equal(["/more", "MORE", "\"first\""].map(|addition| pods.matches(addition).count()), [3; 3])
+    });
     let unhardened = "apiVersion: v1\nkind: Pod\nmetadata: {name: unhardened, namespace: signpost}\nspec: {containers: [{name: a, image: a}]}\n";
     let refused = cluster.try_apply(unhardened).expect_err("the Pod violates the profile");
     assert!(refused.contains("violates PodSecurity \"restricted:latest\""), "{refused}");
-    // Applying the manifests again changes nothing, and the objects of the modes select different Pods.
-    for mode in MODES {
-        // `kubectl diff` fails if anything differs.
-        assert_eq!(cluster.kubectl(&["diff", "--server-side", "-f", &file(mode)]), "");
-        let objects = documents(&chart(mode));
-        let budget = of_kind(&objects, "PodDisruptionBudget");
-        let selector = &budget["spec"]["selector"]["matchLabels"];
-        for (object, labels) in [
-            (of_kind(&objects, "Deployment"), "/spec/selector/matchLabels"),
-            (of_kind(&objects, "NetworkPolicy"), "/spec/podSelector/matchLabels"),
-            (of_kind(&objects, "Service"), "/spec/selector"),
-        ] {
-            assert_eq!(object.pointer(labels), Some(selector), "{}", object["kind"]);
-        }
-    }
+    // `kubectl diff` fails if applying the manifests again would change anything.
+    assert_eq!(cluster.kubectl(&["diff", "--server-side", "-f", &file]), "");
+    let selectors = ["/spec/selector/matchLabels", "/spec/podSelector/matchLabels", "/spec/selector"];
+    let selector = |object: &Value| selectors.iter().find_map(|path| object.pointer(path)).cloned();
+    let selectors = Vec::from_iter(documents(&text).iter().filter_map(selector));
+    assert_eq!(selectors, vec![selectors[0].clone(); 5], "all objects select the same Pods");
     let service = cluster.kubectl(&["-n", "signpost", "get", "service", "signpost-public", "-o", "json"]);
     let service: Value = serde_json::from_str(&service).expect("JSON");
+    assert_eq!(service["spec"]["loadBalancerIP"], "192.0.2.1");
     assert_eq!(service["spec"]["externalTrafficPolicy"], "Local");
     assert_eq!(service["spec"]["ports"].as_array().map(Vec::len), Some(2), "UDP and TCP");
 }
@@ -109,7 +103,7 @@ const READ_RIGHTS: [&str; 15] = [
 #[ignore = "needs the test bed: run `make test`"]
 fn the_accounts_have_only_the_necessary_permissions() {
     let cluster = Cluster::start("rights");
-    cluster.apply(&chart("stub"));
+    cluster.apply(&chart(INTERNAL));
     let reads = READ_RIGHTS;
     let own = ["configmaps [] [] [list watch]", "leases.coordination.k8s.io [] [] [list watch]"];
     let voter =
@@ -244,8 +238,8 @@ fn the_manifests_of_the_federation_are_consistent() {
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
 fn the_shipped_configurations_match_the_pods() {
-    for mode in MODES {
-        let (objects, folder) = (documents(&chart(mode)), tempfile::tempdir().expect("a temporary directory"));
+    for variant in VARIANTS {
+        let (objects, folder) = (documents(&chart(variant)), tempfile::tempdir().expect("a temporary directory"));
         let secret = of_kind(&objects, "Secret");
         for file in secret["data"].as_object().expect("files").keys() {
             fs::write(folder.path().join(file), decoded(secret, file)).expect("the directory is writable");
@@ -259,8 +253,9 @@ fn the_shipped_configurations_match_the_pods() {
         // Outside of a Pod, the in-cluster credentials are missing. No other problem is allowed.
         let output = String::from_utf8_lossy(&checked.stdout).into_owned() + &String::from_utf8_lossy(&checked.stderr);
         let problems: Vec<&str> = output.lines().filter(|line| line.starts_with("problem: ")).collect();
-        assert!(problems.len() == 1 && problems[0].contains("cluster-1: not in a pod"), "{mode}: {output}");
-        assert!(!output.contains("warning: "), "{mode}: {output}");
+        assert!(problems.len() == 1 && problems[0].contains("cluster-1: not in a pod"), "{variant}: {output}");
+        // The example has no name servers for the Internet.
+        assert_eq!(output.matches("warning: ").count(), usize::from(variant == PUBLIC), "{variant}: {output}");
         let config: Value =
             serde_saphyr::from_str(&fs::read_to_string(&config).expect("the file exists")).expect("YAML");
         let pod = &of_kind(&objects, "Deployment")["spec"]["template"]["spec"];

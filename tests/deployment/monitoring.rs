@@ -63,8 +63,8 @@ fn rules(file: &str) -> Vec<Value> {
 }
 
 fn panels() -> Vec<Value> {
-    let dashboard: Value =
-        serde_json::from_str(&read("config/monitoring/dashboard.json")).expect("the dashboard is valid JSON");
+    let dashboard: Value = serde_json::from_str(&read("config/helm/signpost/monitoring/dashboard.json"))
+        .expect("the dashboard is valid JSON");
     dashboard["panels"].as_array().expect("the dashboard has panels").clone()
 }
 
@@ -77,10 +77,10 @@ fn expressions() -> Vec<String> {
 #[test]
 #[ignore = "needs promtool: run `make test`"]
 fn alerts_fire_as_their_tests_expect() {
-    for name in ["alerts", "federation-alerts"] {
-        let file = |suffix: &str| repository_file(&format!("config/monitoring/{name}{suffix}.yaml"));
-        promtool(&["check", "rules", file("").to_str().expect("the path is valid UTF-8")]);
-        promtool(&["test", "rules", file("_test").to_str().expect("the path is valid UTF-8")]);
+    let path = |file: String| repository_file(&file).display().to_string();
+    for (directory, name) in [("config/helm/signpost", "alerts"), ("config", "federation-alerts")] {
+        promtool(&["check", "rules", &path(format!("{directory}/monitoring/{name}.yaml"))]);
+        promtool(&["test", "rules", &path(format!("config/monitoring/{name}_test.yaml"))]);
     }
 }
 
@@ -119,9 +119,9 @@ fn the_dashboard_has_valid_queries_and_no_overlapping_panels() {
 fn all_metrics_in_documents_alerts_and_the_dashboard_exist() {
     let exported = ExportedMetrics::read();
     for path in [
-        "config/monitoring/alerts.yaml",
+        "config/helm/signpost/monitoring/alerts.yaml",
         "config/monitoring/alerts_test.yaml",
-        "config/monitoring/dashboard.json",
+        "config/helm/signpost/monitoring/dashboard.json",
         "config/reference.yaml",
         "docs/operations.md",
         "README.md",
@@ -141,7 +141,7 @@ fn all_metrics_and_alerts_are_documented() {
     for name in &exported.all {
         assert!(documented.contains(name.as_str()), "docs/operations.md does not describe {name}");
     }
-    check_alert_documentation("config/monitoring/alerts.yaml", "docs/operations.md");
+    check_alert_documentation("config/helm/signpost/monitoring/alerts.yaml", "docs/operations.md");
 }
 
 /// Checks that `page` has a section for each alert in `file`.

@@ -65,7 +65,8 @@ fn markdown_files(directory: &Path) -> BTreeSet<PathBuf> {
 
 fn items() -> Vec<Item> {
     let parse = |file: String| markdown::parse(&file, &read(&file)).unwrap_or_else(|error| panic!("{error}"));
-    documents().into_iter().flat_map(parse).collect()
+    // tests/deployment/production.rs follows this page, because its commands need running pods.
+    documents().into_iter().filter(|file| file != "docs/production.md").flat_map(parse).collect()
 }
 
 #[test]

@@ -130,7 +130,7 @@ const DNSSEC: &[Step] = &[
 const DEPLOYMENT: &[Step] = &[
     Step::command(
         "helm template signpost config/helm/signpost --namespace signpost --values config/helm/example.yaml \
-         --set namespace.create=true | kubectl apply -f -",
+         --set chart.namespace.create=true | kubectl apply -f -",
     )
     .check_output(|_, output| contains(output, "deployment.apps/signpost created")),
     // The clusters of the test have no nodes, so the Deployment has no running pod.

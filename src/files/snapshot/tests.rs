@@ -131,6 +131,7 @@ fn write(directory: &Path) -> ClusterSnapshot {
 fn files(directory: &Path) -> Vec<String> {
     let mut names: Vec<String> =
         fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.retain(|name| name != ".gitignore");
     names.sort();
     names
 }

@@ -53,7 +53,7 @@ impl Operator<'_> {
 fn pod<'a>(name: &'a str, signpost: &Signpost) -> PodProcess<'a> {
     let command =
         vec!["env".to_owned(), format!("SIGNPOST_CONFIG={}", signpost.config().display()), program().to_owned()];
-    PodProcess { name, component: "stub", admin: signpost.ports.admin, namespace: None, command }
+    PodProcess { name, component: "serve", admin: signpost.ports.admin, namespace: None, command }
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::{MODES, chart, documents, federation_base, federation_chart, run};
+use super::{PUBLIC, VARIANTS, chart, documents, federation_base, federation_chart, run};
 
 /// Accepted findings of the linter by kind, check and text. The comments state the reasons.
 const EXCEPTIONS: [(&str, &str, &str); 3] = [
@@ -57,9 +57,9 @@ fn findings(manifests: &str) -> BTreeSet<(String, String, String)> {
 fn the_linter_finds_only_the_accepted_exceptions() {
     let exceptions: BTreeSet<_> =
         EXCEPTIONS.iter().map(|&(kind, check, text)| (kind.to_owned(), check.to_owned(), text.to_owned())).collect();
-    for mode in MODES {
+    for variant in VARIANTS {
         // Equality also detects exceptions that are not needed.
-        assert_eq!(findings(&chart(mode)), exceptions, "config/helm/signpost, {mode}");
+        assert_eq!(findings(&chart(variant)), exceptions, "config/helm/signpost, {variant}");
     }
     // The same exceptions apply to all Deployments and to the StatefulSet of etcd.
     let mut federation = exceptions.clone();
@@ -72,8 +72,8 @@ fn the_linter_finds_only_the_accepted_exceptions() {
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
 fn the_linter_detects_weakened_settings() {
-    let whole = documents(&chart("public"));
-    let plain = findings(&chart("public"));
+    let whole = documents(&chart(PUBLIC));
+    let plain = findings(&chart(PUBLIC));
     let pod = "/spec/template/spec";
     let container = &*format!("{pod}/containers/0");
     let (of_pod, of_container) = (&*format!("{pod}/securityContext"), &*format!("{container}/securityContext"));

@@ -7,7 +7,7 @@ use signpost::config::{ConfigOrigin, load, peer_key};
 use signpost_core::settings::{ClusterSource, Config};
 use tempfile::TempDir;
 
-use super::{MODES, admitted, chart, decoded, documents, run};
+use super::{VARIANTS, admitted, chart, decoded, documents, run};
 
 /// Rendered objects, and a directory with the keys of all clusters.
 struct PeerRelease {
@@ -24,9 +24,9 @@ impl PeerRelease {
             json!({"name": name, "peer": {"address": address, "keys": [key.public]}})
         };
         let clusters = [("berlin", Some("192.0.2.1:8057")), ("oregon", Some("192.0.2.2:8057")), ("office", None)];
-        let config = json!({"zones": [{"name": "fed.example.com"}], "clusters": clusters.map(entry)});
+        let config = json!({"cluster": cluster, "health": {"quorum": "majority"}, "zones": [{"name": "fed.example.com"}], "clusters": clusters.map(entry)});
         let words = ["template", "config/helm/signpost", "--namespace=signpost", "--values=-", "--set", set];
-        let objects = documents(&run("helm", &words, &json!({"cluster": cluster, "config": config}).to_string())?);
+        let objects = documents(&run("helm", &words, &config.to_string())?);
         Ok(PeerRelease { cluster, objects, directory })
     }
 
@@ -80,9 +80,9 @@ fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
 fn pods_read_their_own_cluster_and_serve_it_before_they_are_ready() {
-    for mode in MODES {
-        assert!(!chart(mode).contains("peer"), "the example has no peers");
-        let set = format!("mode={mode},peer.service.loadBalancerSourceRanges={{192.0.2.0/24}}");
+    for variant in VARIANTS {
+        assert!(!chart(variant).contains("peer"), "the example has no peers");
+        let set = format!("{variant},chart.peer.service.loadBalancerSourceRanges={{192.0.2.0/24}}");
         let release = PeerRelease::render("oregon", &set).unwrap();
         let config = release.load();
         assert!(config.clusters[0].source.peer().is_some());
@@ -101,15 +101,15 @@ fn pods_read_their_own_cluster_and_serve_it_before_they_are_ready() {
         assert_eq!(named(&release.pod()["containers"][0]["ports"], "peer")["containerPort"], port);
         assert_eq!(admitted(release.object("NetworkPolicy"), "peer"), [Value::Null]);
     }
-    assert_eq!(PeerRelease::render("oregon", "peer.service.create=false").unwrap().peer_service(), None);
-    let moving = PeerRelease::render("oregon", "config.clusters[1].kubeconfig=oregon.kubeconfig").unwrap();
+    assert_eq!(PeerRelease::render("oregon", "chart.peer.service.create=false").unwrap().peer_service(), None);
+    let moving = PeerRelease::render("oregon", "clusters[1].kubeconfig=oregon.kubeconfig").unwrap();
     assert!(moving.load().peering.is_some());
 }
 
 #[test]
 #[ignore = "needs the test bed: run `make test`"]
 fn a_cluster_without_an_address_only_reads() {
-    let release = PeerRelease::render("office", "mode=stub").unwrap();
+    let release = PeerRelease::render("office", "chart.mode=serve").unwrap();
     release.assert_no_port();
     let config = release.load();
     assert_eq!((&config.clusters[2].source, config.own_voter()), (&ClusterSource::Reader, None));
@@ -119,10 +119,12 @@ fn a_cluster_without_an_address_only_reads() {
 #[ignore = "needs the test bed: run `make test`"]
 fn the_mode_publish_gets_only_the_roles_that_its_cluster_needs() {
     let roles = ["ClusterRole/signpost", "Role/signpost", "Role/signpost-publish", "Role/signpost-voter"];
+    let hub =
+        ["name=hub", "inCluster=true", "export=none", "voter=false"].map(|key| format!("clusters[3].{key}")).join(",");
     for (cluster, set, roles) in [
-        ("office", "mode=publish", &roles[2..3]),
-        ("berlin", "mode=publish,config.publish.cluster=berlin", &roles[..3]),
-        ("berlin", "mode=publish,config.publish.cluster=berlin,config.health.quorum=majority", &roles[..]),
+        ("office", &*format!("chart.mode=publish,publish.cluster=hub,{hub}"), &roles[2..3]),
+        ("berlin", "chart.mode=publish,publish.cluster=berlin,health.quorum=local", &roles[..3]),
+        ("berlin", "chart.mode=publish,publish.cluster=berlin", &roles[..]),
     ] {
         let release = PeerRelease::render(cluster, set).unwrap();
         release.assert_no_port();
@@ -135,9 +137,9 @@ fn the_mode_publish_gets_only_the_roles_that_its_cluster_needs() {
 #[ignore = "needs the test bed: run `make test`"]
 fn values_with_which_the_pods_would_not_start_are_rejected() {
     for (cluster, set, reason) in [
-        ("", "mode=public", "cluster: to read the peer \"berlin\", set this value"),
-        ("oregon", "mode=publish", "must name the cluster of this release"),
-        ("oregon", "mode=publish,config.publish.cluster=berlin", "must name the cluster of this release"),
+        ("", "chart.mode=serve", "cluster: to read the peer \"berlin\", name the cluster"),
+        ("oregon", "chart.mode=publish", "the mode publish needs this section"),
+        ("oregon", "chart.mode=publish,publish.cluster=berlin", "must name the cluster of this release"),
     ] {
         let error = PeerRelease::render(cluster, set).err().expect(set);
         assert!(error.contains(reason), "{set}: {error}");

@@ -20,7 +20,7 @@ fn render(namespace: &str, set: &str) -> Vec<Value> {
 #[ignore = "needs the test bed: run `make test`"]
 fn the_mode_publish_has_no_dns_ports_and_only_its_own_permissions() {
     let (objects, rights): (Vec<Value>, Vec<Value>) =
-        render("signpost", "namespace.create=true").into_iter().partition(|object| {
+        render("signpost", "chart.namespace.create=true").into_iter().partition(|object| {
             ["Deployment", "NetworkPolicy", "PodDisruptionBudget", "Secret"].iter().any(|kind| object["kind"] == *kind)
         });
     let rights = Vec::from_iter(rights.iter().map(Value::to_string)).join("\n---\n");
@@ -30,7 +30,8 @@ fn the_mode_publish_has_no_dns_ports_and_only_its_own_permissions() {
     let deployment = objects.iter().find(|object| object["kind"] == "Deployment").expect("a Deployment");
     let pod = &deployment["spec"]["template"]["spec"];
     assert_eq!([&pod["serviceAccountName"], &pod["containers"][0]["args"][0]], ["signpost-publish", "publish"]);
-    let error = try_chart("publish", &[]).expect_err("the example has a cluster with inCluster");
+    let error = try_chart("chart.mode=publish,publish.cluster=cluster-1", &[])
+        .expect_err("the example has a cluster with inCluster");
     assert!(error.contains("the Pods may not read their own cluster; give \"cluster-1\" a kubeconfig"), "{error}");
 }
 
@@ -41,17 +42,11 @@ fn the_configuration_is_valid_and_publishes_to_the_namespace_of_the_release() {
         let secret = render("dns", set).into_iter().find(|object| object["kind"] == "Secret").expect("a Secret");
         serde_saphyr::from_str(&decoded(&secret, "signpost.yaml")).expect("YAML")
     };
-    let default = config("config.publish=null");
-    assert_eq!(default["publish"], json!({"cluster": "signpost-publish"}));
-    assert_eq!(
-        default["clusters"][2],
-        json!({"name": "signpost-publish", "inCluster": true, "export": "none", "voter": false})
-    );
+    let default = config("chart.replicas=1");
     assert_eq!(default["namespace"], "dns");
-    assert_eq!(default["health"], json!({"quorum": "local"}));
-    let given = config("config.publish.cluster=berlin,config.namespace=b");
-    assert_eq!(given["publish"], json!({"cluster": "berlin", "routing": "plain"}));
-    assert_eq!((&given["namespace"], &given["clusters"][2]), (&json!("b"), &Value::Null));
+    // In the file of `signpost init --publish`, the hub has a kubeconfig.
+    let given = config("cluster=signpost-publish,clusters[2].inCluster=false,clusters[2].kubeconfig=a,namespace=b");
+    assert_eq!([&given["namespace"], &given["clusters"]], [&json!("b"), &default["clusters"]]);
 
     let directory = tempfile::tempdir().expect("a temporary directory");
     let kubeconfig = "{clusters: [{name: a, cluster: {server: 'http://192.0.2.1'}}], users: [{name: a, user: {}}], \

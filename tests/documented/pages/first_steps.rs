@@ -14,11 +14,10 @@ const LOAD_BALANCERS: [(&str, u16); 4] =
     [(INGRESS[0], 2379), (INGRESS[1], 2379), (GATEWAYS[0], 443), (GATEWAYS[1], 443)];
 
 pub const README: &[Step] = &[
-    Step::command("signpost init --zone fed.example.com --context berlin --context oregon")
+    Step::command("signpost init --local --zone fed.example.com --context berlin --context oregon")
         .prepare(|w| (0..LOAD_BALANCERS.len()).try_for_each(|number| start_load_balancer(w, number)))
         .check_output(|w, output| {
             contains(output, "oregon is in the region us-west1.")?;
-            contains(output, "shop.example.com. 3600 IN NS ns1.fed.example.com.")?;
             // The credentials are private.
             let files = "stat --format %a signpost-credentials signpost-credentials/*.kubeconfig";
             contains(&w.machine().run(files)?, "700\n600\n600\n")
@@ -51,7 +50,6 @@ pub const INIT: &[Step] = &[
         w.write_config_with(CONFIG, example)?;
         contains(&w.machine().run("signpost status")?, "signpost.yaml is newer than the running configuration")
     }),
-    Step::command("signpost init").check_output(|_, output| contains(output, "Nothing to change.")),
     Step::command("signpost init --remove --context oregon").check_output(|w, _| {
         w.machine().run("signpost reload")?;
         w.check_answer(LISTENER, CART, &INGRESS[..1])

@@ -4,17 +4,17 @@ use super::Step;
 use crate::walkthrough::{Outcome, Walkthrough, contains};
 
 pub const STEPS: &[Step] = &[
-    Step::example("# peers-values.yaml", |w, example| {
-        w.machine().write("peers-values.yaml", &with_keys(w, example)?);
+    Step::example("# all-peers.yaml", |w, example| {
+        w.machine().write("all-peers.yaml", &with_keys(w, example)?);
         Ok(())
     }),
     // Earlier pages have created the same objects without Helm.
     Step::command(
         "helm --kube-context berlin upgrade --install signpost config/helm/signpost --namespace signpost \
-         --values peers-values.yaml --set cluster=berlin",
+         --values all-peers.yaml --set cluster=berlin",
     )
     .run_as(
-        "helm template signpost config/helm/signpost --namespace signpost --values peers-values.yaml \
+        "helm template signpost config/helm/signpost --namespace signpost --values all-peers.yaml \
          --set cluster=berlin | kubectl --context berlin apply --dry-run=server -f -",
     )
     .check_output(|_, output| contains(output, "service/signpost-peer created")),

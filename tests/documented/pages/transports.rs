@@ -31,7 +31,7 @@ pub const STEPS: &[Step] = &[
         use_coredns(w, &corefile)?;
         w.serve("signpost serve --config signpost.yaml")
     }),
-    Step::example("tls:", |w, values| {
+    Step::example("chart:", |w, values| {
         let file = w.logs().join("tls-values.yaml");
         fs::write(&file, values).map_err(|error| error.to_string())?;
         let mut helm = Command::new(testbed_directory().join("helm"));

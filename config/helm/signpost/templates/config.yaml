@@ -1,3 +1,5 @@
+{{- include "signpost.prepare" . -}}
+{{- if not .Values.chart.servicesOnly -}}
 # A Secret, because the accounts for votes and directives may change the ConfigMaps of this namespace.
 apiVersion: v1
 kind: Secret
@@ -9,3 +11,4 @@ metadata:
 type: Opaque
 data:
   {{- include "signpost.secretData" . | nindent 2 }}
+{{- end }}

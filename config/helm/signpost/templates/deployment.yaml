@@ -1,6 +1,9 @@
-{{- $publishes := eq .Values.mode "publish" -}}
-{{- $signs := false -}}
-{{- range .Values.config.zones }}{{ $signs = or $signs .dnssec }}{{ end -}}
+{{- include "signpost.prepare" . -}}
+{{- if not .Values.chart.servicesOnly -}}
+{{- $publishes := eq .Values.chart.mode "publish" -}}
+{{- $config := include "signpost.config" . | fromYaml -}}
+{{- $limits := pick $config.limits "tcpConnections" "tcpConnectionsPerClient" -}}
+{{- $destination := ternary (list ($config.publish).cluster $config.namespace) list $publishes -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -9,7 +12,7 @@ metadata:
   labels:
     {{- include "signpost.labels" . | nindent 4 }}
 spec:
-  replicas: {{ .Values.replicas }}
+  replicas: {{ .Values.chart.replicas }}
   selector:
     matchLabels:
       {{- include "signpost.selector" . | nindent 6 }}
@@ -20,13 +23,13 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "signpost.selector" . | nindent 8 }}
+        {{- merge (include "signpost.selector" . | fromYaml) .Values.chart.podLabels | toYaml | nindent 8 }}
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8055"
-        # Replaces the Pods when the configuration changes.
-        checksum/config: {{ include "signpost.secretData" . | sha256sum }}
-        {{- with .Values.podAnnotations }}
+        # Replaces the Pods after a change of the few keys that need a restart.
+        checksum/config: {{ list $limits $destination | toJson | sha256sum }}
+        {{- with .Values.chart.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
@@ -36,19 +39,19 @@ spec:
       # This account may read its own cluster and write its votes there.
       serviceAccountName: signpost-pod
       {{- end }}
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      {{- with .Values.imagePullSecrets }}
+      terminationGracePeriodSeconds: {{ .Values.chart.terminationGracePeriodSeconds }}
+      {{- with .Values.chart.imagePullSecrets }}
       imagePullSecrets:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.priorityClassName }}
+      {{- with .Values.chart.priorityClassName }}
       priorityClassName: {{ . | quote }}
       {{- end }}
-      {{- with .Values.nodeSelector }}
+      {{- with .Values.chart.nodeSelector }}
       nodeSelector:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.tolerations }}
+      {{- with .Values.chart.tolerations }}
       tolerations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -82,22 +85,27 @@ spec:
                 labelSelector:
                   matchLabels:
                     {{- include "signpost.selector" . | nindent 20 }}
+      {{- with .Values.chart.initContainers }}
+      initContainers:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: signpost
           image: {{ include "signpost.image" . | quote }}
-          {{- with .Values.image.pullPolicy }}
+          {{- with .Values.chart.image.pullPolicy }}
           imagePullPolicy: {{ . }}
           {{- end }}
           args:
             - {{ ternary "publish" "serve" $publishes }}
-            - --config
-            - /etc/signpost/signpost.yaml
+            - --watch
             - --log-format
             - json
-            {{- with .Values.extraArgs }}
+            {{- with .Values.chart.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
           env:
+            - name: SIGNPOST_CONFIG
+              value: /etc/signpost/signpost.yaml
             # The name identifies the instance among the voters of this cluster. The UID makes Kubernetes
             # delete its votes together with the Pod.
             - name: POD_NAME
@@ -108,6 +116,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.uid
+            {{- with .Values.chart.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             {{- if not $publishes }}
             - name: dns-udp
@@ -116,7 +127,15 @@ spec:
             - name: dns-tcp
               containerPort: 8053
               protocol: TCP
-            {{- if .Values.config.acme }}
+            {{- if include "signpost.isPublic" . }}
+            - name: public-udp
+              containerPort: 8153
+              protocol: UDP
+            - name: public-tcp
+              containerPort: 8153
+              protocol: TCP
+            {{- end }}
+            {{- if .Values.acme }}
             - name: acme-udp
               containerPort: 8054
               protocol: UDP
@@ -133,11 +152,18 @@ spec:
             - name: admin
               containerPort: 8055
               protocol: TCP
-            {{- range .Values.tls.transports }}
+            {{- range .Values.chart.tls.transports }}
             - name: dns-{{ . }}
               containerPort: {{ ternary 8443 8853 (eq . "https") }}
               protocol: {{ ternary "UDP" "TCP" (eq . "quic") }}
             {{- end }}
+          # The admin port opens after the location databases are downloaded and read.
+          startupProbe:
+            httpGet:
+              path: /livez
+              port: admin
+            periodSeconds: 2
+            failureThreshold: 450
           readinessProbe:
             httpGet:
               path: /readyz
@@ -151,7 +177,7 @@ spec:
             periodSeconds: 10
             failureThreshold: 6
           resources:
-            {{- toYaml .Values.resources | nindent 12 }}
+            {{- toYaml .Values.chart.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -164,11 +190,9 @@ spec:
             - name: kubeconfigs
               mountPath: /etc/signpost-kubeconfigs
               readOnly: true
-            {{- if $signs }}
             - name: keys
               mountPath: /etc/signpost-keys
               readOnly: true
-            {{- end }}
             {{- if include "signpost.peerRole" . }}
             - name: peer-key
               mountPath: /etc/signpost-peer
@@ -176,10 +200,13 @@ spec:
             {{- end }}
             - name: state
               mountPath: /var/lib/signpost
-            {{- if .Values.tls.transports }}
+            {{- if .Values.chart.tls.transports }}
             - name: tls
               mountPath: /etc/signpost-tls
               readOnly: true
+            {{- end }}
+            {{- with .Values.chart.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
         - name: config
@@ -188,28 +215,31 @@ spec:
             defaultMode: 288 # 0440
         - name: kubeconfigs
           secret:
-            secretName: {{ .Values.kubeconfigsSecret }}
+            secretName: {{ .Values.chart.kubeconfigsSecret }}
             defaultMode: 288 # 0440
             optional: true
-        {{- if $signs }}
         - name: keys
           secret:
-            secretName: {{ .Values.keysSecret }}
+            secretName: {{ .Values.chart.keysSecret }}
             defaultMode: 288 # 0440
-        {{- end }}
+            optional: true
         {{- if include "signpost.peerRole" . }}
         - name: peer-key
           secret:
-            secretName: {{ .Values.peer.secret }}
+            secretName: {{ .Values.chart.peer.secret }}
             defaultMode: 288 # 0440
         {{- end }}
         # Snapshots survive a restart of the container, but not of the Pod.
         - name: state
           emptyDir:
-            sizeLimit: {{ .Values.stateSize }}
-        {{- if .Values.tls.transports }}
+            sizeLimit: {{ .Values.chart.stateSize }}
+        {{- if .Values.chart.tls.transports }}
         - name: tls
           secret:
-            secretName: {{ .Values.tls.secret }}
+            secretName: {{ .Values.chart.tls.secret }}
             defaultMode: 288 # 0440
         {{- end }}
+        {{- with .Values.chart.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+{{- end }}

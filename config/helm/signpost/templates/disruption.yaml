@@ -1,3 +1,5 @@
+{{- include "signpost.prepare" . -}}
+{{- if not .Values.chart.servicesOnly -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -6,7 +8,8 @@ metadata:
   labels:
     {{- include "signpost.labels" . | nindent 4 }}
 spec:
-  maxUnavailable: {{ .Values.podDisruptionBudget.maxUnavailable }}
+  maxUnavailable: {{ .Values.chart.podDisruptionBudget.maxUnavailable }}
   selector:
     matchLabels:
       {{- include "signpost.selector" . | nindent 6 }}
+{{- end }}

@@ -1,4 +1,5 @@
-{{- if .Values.namespace.create }}
+{{- include "signpost.prepare" . -}}
+{{- if .Values.chart.namespace.create }}
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,4 +1,5 @@
-{{- if .Values.networkPolicy.create }}
+{{- include "signpost.prepare" . -}}
+{{- if and (not .Values.chart.servicesOnly) .Values.chart.networkPolicy.create }}
 # Accepts queries from everywhere, and requests to the admin port from one namespace, because the status page shows
 # all names and addresses. The probes of the kubelet and `kubectl port-forward` are always possible. Egress is not
 # restricted, because Signpost connects to API servers and load balancers with arbitrary addresses.
@@ -15,19 +16,25 @@ spec:
       {{- include "signpost.selector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    {{- if ne .Values.mode "publish" }}
+    {{- if ne .Values.chart.mode "publish" }}
     - ports:
         - port: dns-udp
           protocol: UDP
-        {{- range .Values.tls.transports }}
+        {{- range .Values.chart.tls.transports }}
         - port: dns-{{ . }}
           protocol: {{ ternary "UDP" "TCP" (eq . "quic") }}
         {{- end }}
         - port: dns-tcp
           protocol: TCP
-    {{- if and .Values.config.acme .Values.networkPolicy.acmeNamespaces }}
+        {{- if include "signpost.isPublic" . }}
+        - port: public-udp
+          protocol: UDP
+        - port: public-tcp
+          protocol: TCP
+        {{- end }}
+    {{- if and .Values.acme .Values.chart.networkPolicy.acmeNamespaces }}
     - from:
-        {{- range .Values.networkPolicy.acmeNamespaces }}
+        {{- range .Values.chart.networkPolicy.acmeNamespaces }}
         - namespaceSelector:
             matchLabels:
               kubernetes.io/metadata.name: {{ . | quote }}
@@ -45,7 +52,7 @@ spec:
         - port: peer
           protocol: TCP
     {{- end }}
-    {{- with .Values.networkPolicy.monitoringNamespace }}
+    {{- with .Values.chart.monitoring.namespace }}
     - from:
         - namespaceSelector:
             matchLabels:

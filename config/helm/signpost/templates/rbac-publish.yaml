@@ -1,4 +1,5 @@
-{{- if and .Values.rbac.create (eq .Values.mode "publish") }}
+{{- include "signpost.prepare" . -}}
+{{- if and (not .Values.chart.servicesOnly) .Values.chart.rbac.create (eq .Values.chart.mode "publish") }}
 # These objects match config/rbac/publish/publish.yaml, which explains them. `tests/deployment/chart.rs` compares them.
 ---
 apiVersion: v1
@@ -20,6 +21,9 @@ rules:
   - apiGroups: [externaldns.k8s.io]
     resources: [dnsendpoints]
     verbs: [list, watch, create, patch, delete]
+  - apiGroups: [externaldns.k8s.io]
+    resources: [dnsendpoints/status]
+    verbs: [patch]
   # The Lease elects the writer. RBAC cannot limit a creation to one name.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -46,7 +50,7 @@ subjects:
     namespace: {{ .Release.Namespace }}
 {{- if eq (include "signpost.peerRole" .) "member" }}
 {{- $roles := list (list "ClusterRole" "signpost" "reader") (list "Role" "signpost" "reader") }}
-{{- if eq (toString (.Values.config.health).quorum) "majority" }}
+{{- if eq (toString (.Values.health).quorum) "majority" }}
 {{- $roles = append $roles (list "Role" "signpost-voter" "voter") }}
 {{- end }}
 {{- range $roles }}

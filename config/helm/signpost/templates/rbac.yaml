@@ -1,4 +1,5 @@
-{{- if and .Values.rbac.create (ne .Values.mode "publish") }}
+{{- include "signpost.prepare" . -}}
+{{- if and (not .Values.chart.servicesOnly) .Values.chart.rbac.create (ne .Values.chart.mode "publish") }}
 # These objects match config/rbac/rbac.yaml, which explains them. `tests/deployment/chart.rs` compares them.
 ---
 apiVersion: v1
@@ -24,7 +25,7 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "signpost.chartLabels" $ | nindent 4 }}
-{{- if .Values.rbac.tokens }}
+{{- if .Values.chart.rbac.tokens }}
 ---
 # Token without expiry, for instances that run outside of this cluster.
 apiVersion: v1
@@ -38,7 +39,7 @@ metadata:
     {{- include "signpost.chartLabels" $ | nindent 4 }}
 type: kubernetes.io/service-account-token
 {{- end }}
-{{- if .Values.rbac.tokens }}
+{{- if .Values.chart.rbac.tokens }}
 ---
 # Token without expiry, for instances that vote for this cluster but do not run in a Pod.
 apiVersion: v1
@@ -187,7 +188,7 @@ subjects:
   - kind: ServiceAccount
     name: signpost-pod
     namespace: {{ .Release.Namespace }}
-{{- if .Values.rbac.events }}
+{{- if .Values.chart.rbac.events }}
 ---
 # Optional: Events about failovers, which `kubectl describe` shows. They lie in the namespaces of the applications.
 apiVersion: rbac.authorization.k8s.io/v1

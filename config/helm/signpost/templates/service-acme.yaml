@@ -1,4 +1,5 @@
-{{- if and .Values.config.acme (ne .Values.mode "publish") -}}
+{{- include "signpost.prepare" . -}}
+{{- if and .Values.acme (ne .Values.chart.mode "publish") -}}
 # Address for the updates of ACME clients. It is a Service of its own, so that no load balancer exposes it.
 apiVersion: v1
 kind: Service

@@ -1,4 +1,5 @@
-{{- if and (include "signpost.servesPeers" .) .Values.peer.service.create -}}
+{{- include "signpost.prepare" . -}}
+{{- if and (include "signpost.servesPeers" .) .Values.chart.peer.service.create -}}
 # Address for the instances of other clusters. It has its own load balancer, because ballots and drains must arrive while
 # the gateway is dead.
 apiVersion: v1
@@ -8,7 +9,7 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "signpost.labels" . | nindent 4 }}
-  {{- with .Values.peer.service.annotations }}
+  {{- with .Values.chart.peer.service.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -16,13 +17,7 @@ spec:
   type: LoadBalancer
   # A Pod becomes ready when it has read its peers. After a restart of all Pods, they would wait for each other.
   publishNotReadyAddresses: true
-  {{- with .Values.peer.service.loadBalancerClass }}
-  loadBalancerClass: {{ . | quote }}
-  {{- end }}
-  {{- with .Values.peer.service.loadBalancerSourceRanges }}
-  loadBalancerSourceRanges:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "signpost.serviceFields" .Values.chart.peer.service }}
   selector:
     {{- include "signpost.selector" . | nindent 4 }}
   ports:

@@ -1,42 +1,40 @@
-{{- if ne .Values.mode "publish" -}}
+{{- include "signpost.prepare" . -}}
+{{- if eq .Values.chart.mode "serve" }}
+{{- $last := ternary "public" "dns" .Values.chart.publicService.create }}
+{{- range $port := uniq (list "dns" $last) }}
+{{- $isPublic := eq $port "public" }}
+{{- $settings := ternary $.Values.chart.publicService $.Values.chart.service $isPublic }}
+---
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "signpost.name" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ ternary "signpost-public" "signpost" $isPublic }}
+  namespace: {{ $.Release.Namespace }}
   labels:
-    {{- include "signpost.labels" . | nindent 4 }}
-  {{- with .Values.service.annotations }}
+    {{- include "signpost.labels" $ | nindent 4 }}
+  {{- with $settings.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  {{- if eq .Values.mode "public" }}
-  # Address to which the parent zone delegates. `Local` preserves the client addresses, which Signpost needs
-  # to find the nearest clusters.
+  {{- if $isPublic }}
+  # Address to which the parent zone delegates.
   type: LoadBalancer
-  externalTrafficPolicy: Local
-  {{- with .Values.service.loadBalancerClass }}
-  loadBalancerClass: {{ . | quote }}
-  {{- end }}
+  # With `Local`, k3s assigns no address to a Service without Pods.
+  externalTrafficPolicy: {{ ternary "Cluster" $settings.externalTrafficPolicy $.Values.chart.servicesOnly }}
   {{- else }}
   # Address to which the DNS server of this cluster forwards queries.
   type: ClusterIP
-  {{- with .Values.service.clusterIP }}
-  clusterIP: {{ . | quote }}
   {{- end }}
-  {{- end }}
-  {{- with .Values.service.ipFamilyPolicy }}
-  ipFamilyPolicy: {{ . }}
-  {{- end }}
+  {{- include "signpost.serviceFields" $settings }}
   selector:
-    {{- include "signpost.selector" . | nindent 4 }}
+    {{- include "signpost.selector" $ | nindent 4 }}
   ports:
     - name: dns-udp
       port: 53
-      targetPort: dns-udp
+      targetPort: {{ $port }}-udp
       protocol: UDP
-    {{- range .Values.tls.transports }}
+    {{- range ternary $.Values.chart.tls.transports list (eq $port $last) }}
     - name: dns-{{ . }}
       port: {{ ternary 443 853 (eq . "https") }}
       targetPort: dns-{{ . }}
@@ -44,6 +42,7 @@ spec:
     {{- end }}
     - name: dns-tcp
       port: 53
-      targetPort: dns-tcp
+      targetPort: {{ $port }}-tcp
       protocol: TCP
+{{- end }}
 {{- end }}

@@ -318,6 +318,8 @@ impl Config {
         if let Some(peering) = &peers.serving {
             listeners.check_unused(peering.address, &at.key("peering").key("address"));
         }
+        // Helm checks this section.
+        at.key("chart").entries();
         let state = at.key("state");
         let config = Config {
             path: at.document.path.to_owned(),

@@ -28,7 +28,7 @@ pub struct Kubelet<'c> {
 /// Process that stands for a Pod of the chart in the namespace `signpost`.
 pub struct PodProcess<'a> {
     pub name: &'a str,
-    /// Mode of the chart, such as `stub`.
+    /// Mode of the chart, such as `serve`.
     pub component: &'a str,
     /// Address to which the port `admin` leads.
     pub admin: SocketAddr,

@@ -150,6 +150,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejected its new configuration. The log shows the error."
           runbook: docs/operations.md#signpostreloadrejected
+      - alert: SignpostDownloadsFail
+        expr: increase(signpost_location_downloads_total{result="rejected"}[25m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot download a location database."
+          runbook: docs/operations.md#signpostdownloadsfail
       - alert: SignpostSnapshotsFail
         expr: increase(signpost_snapshot_writes_total{result="failed"}[15m]) > 0
         for: 5m
