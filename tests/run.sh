@@ -66,11 +66,12 @@ start_jobs() {
     job daemon urgent --test daemon -- --skip status_page:: --skip hosts_clients::browser:: --skip xdp::mutations:: \
         --test-threads $(($(nproc) + 1))
     job federation_install isolated --test deployment -- federation_install::
+    job production normal --test deployment -- production::
     job cases normal --test library -- cases::
     job applications isolated --test clusters -- federation::applications::
     job browser_and_mutations normal --test daemon -- status_page:: hosts_clients::browser:: xdp::mutations::
     job documented normal --test documented --
-    job deployment normal --test deployment -- --skip federation_install::
+    job deployment normal --test deployment -- --skip federation_install:: --skip production::
     job acme_and_identity normal --test clusters -- acme:: identity::
     job units normal --lib --bins -- --skip simulator:: --skip simulation::
     job library normal --test library -- --skip cases::

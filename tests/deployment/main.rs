@@ -5,4 +5,5 @@ mod federation_install;
 mod image;
 mod manifests;
 mod monitoring;
+mod production;
 mod release;
