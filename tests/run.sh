@@ -24,8 +24,8 @@ export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 # With one thread and fewer garbage collections, kube-apiserver and kubectl need a third less CPU time.
 export GOMAXPROCS=1 GOGC=400 GOMEMLIMIT=400MiB
 
-# Number of jobs at the same time.
-slots=7
+# Number of jobs at the same time. With more, a slow machine with two cores starves the API servers until they exit.
+slots=$(($(nproc) > 2 ? 7 : 5))
 
 # run RUNNER CARGO_OPTION... -- TEST_OPTION...: runs test programs as arguments of the command RUNNER.
 #

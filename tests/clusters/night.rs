@@ -110,10 +110,10 @@ fn fail_pods_beside_a_foreign_config_map(night: &Night) {
 /// Drains oregon as an administrator, and ends the drain with the account of the pod, which may not delete.
 fn drain_and_undrain(night: &Night) {
     let admin = night.clusters[1].kubeconfig_through_as(night.tunnels[1].address, User::Admin).display().to_string();
-    night.run(&["drain", "oregon", "--reason", "new rack", "--kubeconfig", &admin]).expect("a drain");
+    night.run(&["drain", "oregon", "--reason", "new rack", "--timeout=2m", "--kubeconfig", &admin]).expect("a drain");
     contains(night.run(&["status"]).expect("a status"), "by admin (new rack)").expect("the author");
     night.wait_for_events(5);
-    night.run(&["undrain", "oregon"]).expect("the end of the drain");
+    night.run(&["undrain", "oregon", "--timeout=2m"]).expect("the end of the drain");
     let status = night.run(&["status"]).expect("a status");
     assert!(!status.contains("drain"), "{status}");
     contains(night.run(&["undrain", "oregon"]).expect_err("no drain"), "no directive to delete").expect("the reason");
@@ -181,9 +181,14 @@ impl Night {
 
     fn run_at(&self, replica: &Signpost, words: &[&str]) -> Result<String, String> {
         let mut command = command_in(Some(&self.namespace), Path::new(program()), &[""; 0]);
-        let output = command.args(words).arg("--config").arg(replica.config()).output().expect("the program starts");
+        command.args(words).arg("--config").arg(replica.config());
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+        // On a loaded machine, a report on all names can exceed the time limit of the command.
+        wait_for("a response in time", 2 * DEADLINE, || match command.output().expect("the program starts") {
+            output if output.status.success() => Ok(Ok(text(&output.stdout))),
+            output if text(&output.stderr).contains("(timed out)") => Err(text(&output.stderr)),
+            output => Ok(Err(text(&output.stderr))),
+        })
     }
 
     fn stored(&self) -> Result<String, String> {

@@ -375,8 +375,8 @@ impl Cluster {
     /// Restarts the API server on the same address and waits until it is ready.
     pub fn restart(&self) {
         self.kill();
-        wait_for(&format!("the restarted API server of cluster {}", self.name), START_TIMEOUT, || {
-            // The start fails while another program uses the port, so it is repeated.
+        wait_for(&format!("the restarted API server of cluster {}", self.name), 3 * START_TIMEOUT, || {
+            // The start fails while another program uses the port, or if it is too slow, so it is repeated.
             if self.api().exit_status().is_some() {
                 *self.api() = start_api(
                     &self.programs,
