@@ -113,8 +113,8 @@ impl KeyFile {
     }
 }
 
-/// Writes a file that does not exist yet, and that only its owner can read.
-fn write_new(path: &Path, text: &str) -> io::Result<()> {
+/// Writes a file that does not exist yet, that only its owner can read, and that git ignores.
+pub(super) fn write_new(path: &Path, text: &str) -> io::Result<()> {
     ignore_in_git(path)?;
     let mut new = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)?;
     new.write_all(text.as_bytes()).and_then(|()| new.sync_all())

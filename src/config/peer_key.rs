@@ -1,23 +1,20 @@
 //! File with the key by which peers know this instance: Ed25519 in PKCS #8 and PEM, as from `openssl genpkey`.
 
-use std::fs::OpenOptions;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use signpost_core::settings::PeerKey;
 
+use super::keys::write_new;
 use super::machine::read_secret_file;
 use super::shell_word;
-use crate::files::atomic::{PRIVATE, ignore_in_git};
 
 /// DER in front of the 32 octets of a public key (RFC 8410 section 10.1).
 const PUBLIC_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
 /// DER in front of the 32 octets of a private key (RFC 8410 section 10.3). ring writes version 2 of PKCS #8 instead,
 /// which not all tools read.
-const PRIVATE_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+pub(super) const PRIVATE_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 /// Reads a key. Errors name the file, and never contain its content.
 pub fn read(path: &Path) -> Result<PeerKey, String> {
@@ -47,12 +44,7 @@ pub fn generate() -> Result<String, getrandom::Error> {
 
 /// Reads a key, and creates it first if the file does not exist.
 pub fn read_or_create(path: &Path) -> Result<PeerKey, String> {
-    let create = || {
-        let text = generate()?;
-        ignore_in_git(path)?;
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)?;
-        file.write_all(text.as_bytes()).and_then(|()| file.sync_all())
-    };
+    let create = || write_new(path, &generate()?);
     if !path.exists() {
         create().map_err(|error| format!("{}: cannot be written: {error}", path.display()))?;
     }

@@ -13,6 +13,7 @@ use signpost_core::dns::names::Name;
 
 use super::{KeyFile, PrivateKey, write_new};
 use crate::config::machine::read_secret_file;
+use crate::config::peer_key;
 use crate::files::atomic::create_private_directory;
 
 /// Length of a private key in octets, which is the same for both algorithms.
@@ -23,8 +24,6 @@ const P256_PKCS8: [&[u8]; 2] = [
       \x04\x6d\x30\x6b\x02\x01\x01\x04\x20",
     b"\xa1\x44\x03\x42\x00\x04",
 ];
-/// PKCS #8 encoding of an Ed25519 key before its private part (RFC 8410 section 7).
-const ED25519_PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 /// Tags of DER.
 const INTEGER: u8 = 0x02;
 const OCTET_STRING: u8 = 0x04;
@@ -182,7 +181,7 @@ fn take_element<'a>(der: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
 fn key_pair(secret: &[u8], dnskey: &[u8]) -> Option<PrivateKey> {
     let (&[.., algorithm], public_key) = dnskey.split_first_chunk::<4>()?;
     let pkcs8 = match algorithm == Algorithm::Ed25519 as u8 {
-        true => [ED25519_PKCS8, secret].concat(),
+        true => [peer_key::PRIVATE_PREFIX, secret].concat(),
         false => [P256_PKCS8[0], secret, P256_PKCS8[1], public_key].concat(),
     };
     let key = PrivateKey { algorithm, pkcs8: BASE64_STANDARD.encode(pkcs8) };
