@@ -61,11 +61,13 @@ impl Site {
         let peer_secret = secret("/peer/secret", "signpost-peer").await?;
         let keys_secret = secret("/keysSecret", "signpost-keys").await?;
         let (release, is_new) = (find_release(&cluster).await?, file.entry(name).is_none());
-        let status = read_deployment(&cluster).await?["status"].take();
+        let deployment = cluster.get("apps/v1", "Deployment", NAMESPACE, "signpost").await?.unwrap_or_default();
+        // The status omits numbers that are 0.
+        let status = &deployment["status"];
         let is_healthy = status["readyReplicas"].is_number() && status["readyReplicas"] == status["replicas"];
         let (settings, changes) = Default::default();
         let mut site = Site { cluster, is_new, is_healthy, settings, release, peer_secret, keys_secret, changes };
-        site.check_identity(file).await?;
+        site.check_identity(file, deployment.is_object()).await?;
         site.changes.push(match (leaves, &site.release) {
             (true, Some(release)) => {
                 format!("delete its entry in `nameServers`; the release {release} and its keys stay")
@@ -94,7 +96,7 @@ impl Site {
         Some(peer_key::parse(self.peer_secret.files().get(PEER_KEY)?)?.public)
     }
 
-    async fn check_identity(&self, file: &ProductionFile) -> Result<(), String> {
+    async fn check_identity(&self, file: &ProductionFile, has_deployment: bool) -> Result<(), String> {
         let (cluster, name) = (&self.cluster, self.name());
         match self.public_key().and_then(|key| file.owner_of(&key)) {
             Some(owner) if owner == name.as_str() => return Ok(()),
@@ -112,7 +114,7 @@ impl Site {
             }
         }
         // The first step for a new cluster would replace such a release by one without pods.
-        if read_deployment(cluster).await?.is_object() {
+        if has_deployment {
             return Err(cluster.error("Signpost runs there with another file: use that file, or uninstall the release"));
         }
         if *file.chart_value(name, "/peer/service/create") == false {
@@ -236,11 +238,6 @@ impl Site {
         }
         Ok(address.is_some())
     }
-}
-
-/// Returns the Deployment of the serving release, or null. Its status omits numbers that are 0.
-async fn read_deployment(cluster: &Cluster) -> Result<Value, String> {
-    cluster.get("apps/v1", "Deployment", NAMESPACE, "signpost").await.map(Option::unwrap_or_default)
 }
 
 impl fmt::Display for Site {
