@@ -86,7 +86,6 @@ const DISCOVERY_DELAY: Duration = Duration::from_secs(1);
 pub enum DaemonError {
     #[error("{0}")]
     Config(ConfigErrors),
-
     #[error("{0}")]
     Zone(String),
     #[error("{0}")]

@@ -44,7 +44,8 @@ struct ConnectionState {
     pending: BTreeMap<u64, Arc<OpenConnection>>,
     /// Time of the last warning about a resolver that has reached its limit.
     last_resolver_warning: Option<Instant>,
-    /// The same for external clients, which must not suppress the warnings about resolvers.
+    /// Time of the last warning about an external client. With one shared time, such clients could hide a warning
+    /// about a resolver.
     last_network_warning: Option<Instant>,
 }
 

@@ -4,7 +4,8 @@
 //! Lease has not changed for [`LEASE_DURATION`]. The leader stops [`LEADER_DURATION`] after it sent its last
 //! successful renewal, which is earlier.
 //!
-//! A leader that lacks data says so in the Lease. A candidate that lacks less asks for the Lease, and gets it from the leader.
+//! The leader writes into the Lease how many sources it cannot read. A candidate with fewer unreadable sources adds its
+//! name as the successor. The leader then stops, and makes that candidate the holder.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -51,9 +52,9 @@ pub struct Candidate<'a> {
 /// two numbers, a source that fails for all of them does not move the Lease.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DataGaps {
-    /// Sources that have failed for a long time. This number counts for the leader.
+    /// Sources that have failed for a long time. The leader writes this number into the Lease.
     pub certain: usize,
-    /// The same sources, and those that may have failed. This number counts for other candidates.
+    /// Sources that have failed or may have failed. A candidate asks for the Lease if this is below the leader's `certain`.
     pub possible: usize,
 }
 
