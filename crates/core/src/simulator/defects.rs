@@ -1,9 +1,11 @@
 //! Tests that run the simulator. It must find every deliberate [`Defect`], and no violation without one.
 
+use std::collections::HashSet;
+use std::mem::discriminant;
 use std::thread;
 
 use super::invariants::Violation;
-use super::{Defect, FaultPlan, Simulation, with_defect};
+use super::{Defect, FaultPlan, Simulation, failover, losses, with_defect};
 
 /// Defects that random faults must reveal.
 const DEFECTS: [Defect; 7] = [
@@ -18,6 +20,10 @@ const DEFECTS: [Defect; 7] = [
 
 /// Number of simulated months per run. Each run starts with instances without any data.
 const MONTHS: usize = 24;
+/// Maximum number of runs until a defect must be found.
+const MAX_DEFECT_RUNS: u64 = 20;
+/// Number of variants of `InjectedFault` that random plans can contain.
+const KINDS_OF_RANDOM_FAULTS: usize = 12;
 
 /// Result of the simulation of one plan.
 struct RunResult {
@@ -77,63 +83,75 @@ fn minimized(plan: &FaultPlan) -> FaultPlan {
     plan
 }
 
-/// Simulates at least `cluster_years`, starting with the seed `first`, on all cores. Panics with a minimized plan after a violation.
-fn simulate(first: u64, cluster_years: f64) {
-    let cores = thread::available_parallelism().map_or(1, |cores| cores.get()) as u64;
-    let done: Vec<(f64, u64)> = thread::scope(|scope| {
-        let work = |worker: u64| {
-            let (mut years, mut seed, mut incidents) = (0.0, first + worker, 0);
-            while years < cluster_years / cores as f64 {
-                let plan = FaultPlan::random(seed, MONTHS);
-                // Comparing several runs is slow, so only some plans are repeated.
-                if let Err((violation, _)) = check(&plan, seed.is_multiple_of(16)) {
-                    eprintln!("seed {seed}: {violation}; minimizing the plan");
-                    let short = minimized(&plan);
-                    let trace = check(&short, true).err().map(|(_, trace)| trace).unwrap_or_default();
-                    panic!(
-                        "seed {seed}: {violation}\n{} clusters with {:?} replicas, each with {} addresses of the service and {} others; minimal incidents:\n{:#?}\n{}",
-                        short.clusters,
-                        short.replicas,
-                        short.addresses,
-                        short.others,
-                        short.incidents,
-                        trace.join("\n")
-                    );
-                }
-                years += plan.cluster_years();
-                incidents += plan.incidents.len() as u64;
-                seed += cores;
-            }
-            (years, incidents)
-        };
-        let workers: Vec<_> = (0..cores).map(|worker| scope.spawn(move || work(worker))).collect();
-        workers.into_iter().map(|worker| worker.join().expect("the worker does not panic")).collect()
+/// Returns plans with consecutive seeds that contain at least `cluster_years`.
+fn random_plans(first_seed: u64, cluster_years: f64) -> Vec<FaultPlan> {
+    let mut plans = Vec::new();
+    let mut years = 0.0;
+    while years < cluster_years {
+        let plan = FaultPlan::random(first_seed + plans.len() as u64, MONTHS);
+        years += plan.cluster_years();
+        plans.push(plan);
+    }
+    plans
+}
+
+/// Simulates one plan. Panics with a minimized plan after a violation.
+fn simulate(plan: &FaultPlan) {
+    let seed = plan.seed;
+    // Comparing several runs is slow, so only some plans are repeated.
+    let Err((violation, _)) = check(plan, seed % 16 == 1) else { return };
+    eprintln!("seed {seed}: {violation}; minimizing the plan");
+    let short = minimized(plan);
+    let trace = check(&short, true).err().map(|(_, trace)| trace).unwrap_or_default();
+    panic!(
+        "seed {seed}: {violation}\n{} clusters with {:?} replicas, each with {} addresses of the service and {} others; minimal incidents:\n{:#?}\n{}",
+        short.clusters,
+        short.replicas,
+        short.addresses,
+        short.others,
+        short.incidents,
+        trace.join("\n")
+    );
+}
+
+/// Simulates the plans on all cores.
+fn simulate_all(plans: &[FaultPlan]) {
+    let cores = thread::available_parallelism().map_or(1, |cores| cores.get());
+    thread::scope(|scope| {
+        for core in 0..cores {
+            scope.spawn(move || plans.iter().skip(core).step_by(cores).for_each(simulate));
+        }
     });
-    let (years, incidents) = done.iter().fold((0.0, 0), |(y, i), (years, incidents)| (y + years, i + incidents));
+    let years: f64 = plans.iter().map(FaultPlan::cluster_years).sum();
+    let incidents: usize = plans.iter().map(|plan| plan.incidents.len()).sum();
     eprintln!("{years:.0} cluster-years with {incidents} incidents: no violation");
 }
 
-fn seed() -> u64 {
-    std::env::var("SIGNPOST_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1)
+#[test]
+fn sixty_cluster_years_cause_no_violation() {
+    let plans = random_plans(1, 60.0);
+    let incidents = plans.iter().flat_map(|plan| &plan.incidents);
+    let kinds: HashSet<_> = incidents.map(|incident| discriminant(&incident.fault)).collect();
+    assert_eq!(kinds.len(), KINDS_OF_RANDOM_FAULTS, "the plans must contain each kind of fault");
+    simulate_all(&plans);
 }
 
+/// Runs all parts of the simulator with many seeds, and simulates 10,000 cluster-years.
 #[test]
-fn two_hundred_cluster_years_cause_no_violation() {
-    simulate(seed(), 200.0);
-}
-
-#[test]
-#[ignore = "takes some minutes in a release build"]
-fn manual_ten_thousand_cluster_years_cause_no_violation() {
-    simulate(seed(), 10_000.0);
+#[ignore = "slow: run `make release-check`"]
+fn long_runs_cause_no_violation() {
+    failover::check_with_many_seeds();
+    losses::check_losses(12);
+    let first_seed = std::env::var("SIGNPOST_SEED").ok().and_then(|seed| seed.parse().ok());
+    simulate_all(&random_plans(first_seed.unwrap_or(1), 10_000.0));
 }
 
 #[test]
 fn the_simulator_finds_every_defect() {
     for defect in DEFECTS {
-        // Without a defect, the first of these plans pass in the test above.
+        // Without a defect, these plans pass in the tests above.
         let find = |seed| check(&FaultPlan::random(seed, MONTHS), false).err().map(|(violation, _)| (seed, violation));
-        let found = with_defect(defect, || (1..=20).find_map(find));
+        let found = with_defect(defect, || (1..=MAX_DEFECT_RUNS).find_map(find));
         eprintln!("{defect:?}: {found:?}");
         assert!(found.is_some(), "the simulator did not find {defect:?}");
     }

@@ -18,8 +18,10 @@ use crate::model::{Health, Moment};
 use crate::random::Random;
 use crate::settings::{HealthConfig, QuorumConfig};
 
-/// Number of seeds for each scenario.
+/// Number of seeds for each scenario before a release, and in the search for a defect.
 const SEEDS: u64 = 8;
+/// Number of seeds for each scenario in `cargo test`.
+const FEW_SEEDS: u64 = 2;
 /// Time between two checks of the answers.
 const STEP: Millis = 100;
 /// Time for which the answers must stay right after a failure. It is much longer than all timers.
@@ -247,12 +249,16 @@ fn check_cell(row: &str, cell: &str, seed: u64, clusters: usize) -> Outcome {
 
 #[test]
 fn each_row_of_the_documented_table_holds() {
+    check_table(FEW_SEEDS);
+}
+
+fn check_table(seeds: u64) {
     let mut failures = Vec::new();
     let rows = documented_rows();
     assert_eq!(rows.len(), 12);
     for (row, cells) in rows {
         for (clusters, cell) in cells.into_iter().filter(|(_, cell)| *cell != "–") {
-            let failure = (1..=SEEDS).find_map(|seed| Some((seed, check_cell(row, cell, seed, clusters).err()?)));
+            let failure = (1..=seeds).find_map(|seed| Some((seed, check_cell(row, cell, seed, clusters).err()?)));
             failures
                 .extend(failure.map(|(seed, why)| format!("{row}, {clusters} clusters, {cell}, seed {seed}: {why}")));
         }
@@ -262,10 +268,14 @@ fn each_row_of_the_documented_table_holds() {
 
 #[test]
 fn instances_that_decide_alone_give_right_answers_after_the_same_events() {
+    check_table_without_votes(FEW_SEEDS);
+}
+
+fn check_table_without_votes(seeds: u64) {
     for (row, cells) in documented_rows() {
         for (clusters, cell) in cells.into_iter().filter(|(_, cell)| *cell != "–") {
             let limit = if cell == "no change" || row.ends_with("restarts") { 0 } else { 4 * SECOND };
-            for seed in 1..=SEEDS {
+            for seed in 1..=seeds {
                 let outcome =
                     cause(row, seed, clusters, LOCAL).and_then(|mut federation| federation.expect_failover(limit));
                 assert_eq!(outcome, Ok(()), "{row}, {clusters} clusters, seed {seed}");
@@ -502,11 +512,28 @@ const SCENARIOS: [(Defect, Scenario, u64); 21] = [
 
 #[test]
 fn each_scenario_passes_and_finds_its_defect() {
+    check_scenarios(FEW_SEEDS);
+}
+
+/// Checks that each scenario passes with up to `max_seeds` seeds, and that it fails with its defect.
+fn check_scenarios(max_seeds: u64) {
     let mut failures = Vec::new();
     for (defect, scenario, seeds) in SCENARIOS {
-        let first_failure = || (1..=seeds).find_map(|seed| Some((seed, scenario(seed).err()?)));
-        failures.extend(first_failure().map(|(seed, why)| format!("scenario for {defect:?}, seed {seed}: {why}")));
-        failures.extend(with_defect(defect, first_failure).is_none().then(|| format!("{defect:?} was not found")));
+        let Some(finding_seed) = with_defect(defect, || (1..=seeds).find(|seed| scenario(*seed).is_err())) else {
+            failures.push(format!("{defect:?} was not found"));
+            continue;
+        };
+        // The seed that finds the defect must pass without it.
+        let last_seed = seeds.min(max_seeds).max(finding_seed);
+        let failure = (1..=last_seed).find_map(|seed| Some((seed, scenario(seed).err()?)));
+        failures.extend(failure.map(|(seed, why)| format!("scenario for {defect:?}, seed {seed}: {why}")));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// Runs the tests of this module with all seeds.
+pub fn check_with_many_seeds() {
+    check_table(SEEDS);
+    check_table_without_votes(SEEDS);
+    check_scenarios(SEEDS);
 }

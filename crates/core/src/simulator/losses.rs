@@ -109,12 +109,23 @@ impl Simulation {
 /// Number of months in each run.
 const MONTHS: usize = 6;
 
+/// Simulates the plans with the first `seeds` seeds.
+pub fn check_losses(seeds: u64) {
+    let mut faults = Vec::new();
+    for seed in 1..=seeds {
+        let plan = FaultPlan::losses(seed, MONTHS);
+        let result = check(&plan, seed == 1);
+        assert!(result.is_ok(), "seed {seed}: {result:#?}");
+        faults.extend(plan.incidents.into_iter().map(|incident| incident.fault));
+    }
+    assert!(faults.iter().any(|fault| matches!(fault, InjectedFault::ClusterDown { .. })), "{faults:?}");
+    assert!(faults.iter().any(|fault| matches!(fault, InjectedFault::AddressDown { .. })), "{faults:?}");
+    assert!(faults.iter().any(|fault| matches!(fault, InjectedFault::ShortOutages { .. })), "{faults:?}");
+}
+
 #[test]
 fn all_losses_are_detected() {
-    for seed in 1..=12 {
-        let result = check(&FaultPlan::losses(seed, MONTHS), seed == 1);
-        assert!(result.is_ok(), "seed {seed}: {result:#?}");
-    }
+    check_losses(1);
 }
 
 #[test]

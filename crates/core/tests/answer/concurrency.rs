@@ -15,9 +15,8 @@ use signpost_core::test_support::small_federation::parse_query;
 use signpost_core::test_support::test_query::TestQuery;
 use signpost_core::test_support::*;
 
-/// Minimum time for which the readers and the writer run concurrently.
-const MIN_DURATION: Duration = Duration::from_secs(10);
-/// Minimum number of rounds for the writer and for each reader, even on a slow machine.
+/// Minimum number of rounds for the writer and for each reader, even on a slow machine. The rounds of a reader count
+/// after it has received all states.
 const MIN_ROUNDS: u64 = 2000;
 /// Number of names for other services that the writer adds and removes.
 const OTHER_NAMES: u16 = 1000;
@@ -79,6 +78,17 @@ impl ObservingReader {
 
 #[test]
 fn an_answer_never_mixes_two_published_states() {
+    read_while_writing(Duration::from_secs(1));
+}
+
+#[test]
+#[ignore = "slow: run `make release-check`"]
+fn an_answer_never_mixes_two_published_states_in_a_long_run() {
+    read_while_writing(Duration::from_secs(30));
+}
+
+/// Runs two readers and the writer for at least `duration`, and checks each answer.
+fn read_while_writing(duration: Duration) {
     let TestServer { config, mut publisher, reader, .. } =
         TestServer::new(config(vec![cluster("c0", "r"), cluster("c1", "r"), cluster("c2", "r")]), ZONE_FILE).synced();
     let zones = [zonefile::parse(ZONE_FILE, &config.zones[0].name, "z".as_ref()).expect("the zone file is valid")];
@@ -127,16 +137,18 @@ fn an_answer_never_mixes_two_published_states() {
                     for (query, expected) in constant.iter().zip(expected) {
                         assert_eq!(observer.answer(query), *expected, "{query:?}");
                     }
-                    count.fetch_add(1, Ordering::Relaxed);
+                    // Each query has three states.
+                    if seen.len() == 3 * observed.len() {
+                        count.fetch_add(1, Ordering::Relaxed);
+                    }
                 }
-                assert_eq!(seen.len(), 9, "the reader received three states of three queries");
             });
         }
         let _stop = StopReaders(&stop);
         let (start, deadline) = (Instant::now(), Instant::now() + Duration::from_secs(120));
         let slowest = || reads.iter().map(|count| count.load(Ordering::Relaxed)).min().expect("two readers");
         let mut n = 0u16;
-        while start.elapsed() < MIN_DURATION || writes.load(Ordering::Relaxed) < MIN_ROUNDS || slowest() < MIN_ROUNDS {
+        while start.elapsed() < duration || writes.load(Ordering::Relaxed) < MIN_ROUNDS || slowest() < MIN_ROUNDS {
             assert!(Instant::now() < deadline, "too slow: {writes:?} writes, {reads:?} reads");
             assert!(!stop.load(Ordering::Relaxed), "a reader has failed");
             n = (n + 1) % OTHER_NAMES;

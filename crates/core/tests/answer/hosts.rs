@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use hickory_proto::op::Message;
+use hickory_proto::op::{Message, ResponseCode};
 use proptest::prelude::*;
 use signpost_core::answer::Transport;
 use signpost_core::dns::names::Name;
@@ -265,6 +265,8 @@ fn has_uniform_gateways(server: &TestServer, host: &str) -> bool {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(crate::cases(256)))]
+
     /// A second server has the same host names in the general layout, so that errors of the compact layout do not affect
     /// both sides of the comparison.
     #[test]
@@ -303,5 +305,8 @@ fn a_ds_query_for_the_apex_finds_a_service_in_the_zone_above() {
     config.zones.push(ZoneConfig { schema: Schema::Hosts, ..zone(&format!("cart.ns.{ZONE}")) });
     let mut server = TestServer::new(config, ZONE_FILE).synced();
     server.publish(key("ns", "cart"), vec![load_balancer(0, "10.0.0.2", &["104.2.0.1"])]);
-    TestQuery::new(&format!("cart.ns.{ZONE}"), rtype::DS).send(&mut server, View::External);
+    let answer = TestQuery::new(&format!("cart.ns.{ZONE}"), rtype::DS).send(&mut server, View::External);
+    assert_eq!(answer.metadata.response_code, ResponseCode::NoError, "the name exists");
+    assert!(answer.answers.is_empty(), "{answer}");
+    assert_eq!(answer.authorities[0].name.to_string().trim_end_matches('.'), ZONE, "the SOA is from the zone above");
 }

@@ -243,7 +243,7 @@ fn shedding() -> impl Strategy<Value = Shedding> {
 }
 
 proptest! {
-    #![proptest_config(Cases { cases: 64, max_shrink_time: 15_000, ..Cases::default() })]
+    #![proptest_config(Cases { cases: crate::cases(64), max_shrink_time: 15_000, ..Cases::default() })]
 
     /// Load and unresponsive clusters change only the order: the answers contain the same addresses, and the
     /// same answers are empty. The exception: a client that load moves out of its own cluster gets further addresses.
@@ -314,7 +314,7 @@ fn publish_services(federation: &RandomFederation, loads: &[Vec<Shedding>]) -> T
 }
 
 proptest! {
-    #![proptest_config(Cases { cases: 64, max_shrink_time: 15_000, ..Cases::default() })]
+    #![proptest_config(Cases { cases: crate::cases(64), max_shrink_time: 15_000, ..Cases::default() })]
 
     #[test]
     fn changes_of_only_load_and_readiness_lead_to_the_same_table_as_a_new_one(

@@ -148,7 +148,7 @@ fn random_address(net: IpNet, bits: u128) -> IpAddr {
 
 proptest! {
     // With twelve subnets each, more than 10,000 are tested.
-    #![proptest_config(Cases::with_cases(900))]
+    #![proptest_config(Cases::with_cases(crate::cases(900)))]
     #[test]
     fn all_clients_in_a_scope_get_the_same_answer(
         scenario in scenario(),

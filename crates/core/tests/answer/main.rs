@@ -14,3 +14,8 @@ mod session_affinity;
 mod static_data;
 mod traffic_order;
 mod unhealthy_addresses;
+
+/// Returns the number of random cases of a property test: `full` with `--release`, and an eighth in `cargo test`.
+fn cases(full: u32) -> u32 {
+    if cfg!(debug_assertions) { full.div_ceil(8) } else { full }
+}

@@ -167,7 +167,7 @@ fn check_all_answers(federation: &RandomFederation, salt: u32) -> Result<(), Tes
 }
 
 proptest! {
-    #![proptest_config(Cases { cases: 48, max_shrink_time: 15_000, ..Cases::default() })]
+    #![proptest_config(Cases { cases: crate::cases(48), max_shrink_time: 15_000, ..Cases::default() })]
 
     #[test]
     fn answers_match_the_reference_model(federation in federations(), salt in any::<u32>()) {
@@ -177,7 +177,7 @@ proptest! {
 
 proptest! {
     // Only few cases, because each federation is large.
-    #![proptest_config(Cases { cases: 12, max_shrink_time: 15_000, ..Cases::default() })]
+    #![proptest_config(Cases { cases: crate::cases(12), max_shrink_time: 15_000, ..Cases::default() })]
 
     /// Uses services that the fast path can answer, and some that differ slightly.
     #[test]
@@ -194,7 +194,7 @@ fn is_alias(backend: &ClusterBackend, view: View) -> bool {
 }
 
 proptest! {
-    #![proptest_config(Cases { cases: 256, max_shrink_time: 15_000, ..Cases::default() })]
+    #![proptest_config(Cases { cases: crate::cases(256), max_shrink_time: 15_000, ..Cases::default() })]
 
     /// Checks answers with load balancer names as CNAMEs. They contain either one CNAME and nothing else,
     /// or addresses of one cluster. A cluster's own clients never receive a CNAME instead of the clusterIP.
@@ -281,7 +281,7 @@ fn changes(clusters: usize) -> impl Strategy<Value = Vec<TableChange>> {
 }
 
 proptest! {
-    #![proptest_config(Cases { cases: 64, max_shrink_time: 15_000, ..Cases::default() })]
+    #![proptest_config(Cases { cases: crate::cases(64), max_shrink_time: 15_000, ..Cases::default() })]
 
     /// Compares the answers after a mass loss, which are filtered by the cluster's surviving services, with
     /// those of a table that contains only these services.
@@ -349,7 +349,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(Cases { cases: 32, max_shrink_time: 15_000, ..Cases::default() })]
+    #![proptest_config(Cases { cases: crate::cases(32), max_shrink_time: 15_000, ..Cases::default() })]
 
     /// Compares a table after a sequence of changes with a new table that contains the final services.
     #[test]

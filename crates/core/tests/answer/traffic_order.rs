@@ -217,7 +217,7 @@ fn check_answers(server: &mut TestServer, clusters: &[Cluster], is_host: bool) -
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1_000, max_shrink_time: 10_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: crate::cases(1_000), max_shrink_time: 10_000, ..ProptestConfig::default() })]
 
     #[test]
     fn answers_have_only_the_active_group(mut clusters in random_clusters(), is_host: bool, is_fenced: bool) {
@@ -234,6 +234,8 @@ proptest! {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(crate::cases(256)))]
+
     /// The test server fails if the paths differ.
     #[test]
     fn load_and_further_addresses_of_other_groups_keep_both_paths_equal(

@@ -86,7 +86,7 @@ fn counts() -> impl Strategy<Value = [usize; 4]> {
 }
 
 proptest! {
-    #![proptest_config(Cases { failure_persistence: None, ..Cases::with_cases(300) })]
+    #![proptest_config(Cases { failure_persistence: None, ..Cases::with_cases(crate::cases(300)) })]
 
     #[test]
     fn an_answer_is_empty_only_if_it_is_empty_without_verdicts(mode in modes(), counts in counts(), verdicts in verdicts(Health::Down)) {

@@ -10,7 +10,8 @@ const NAMES: [&str; 8] = ["berlin", "cluster-1", "cluster-2", "cluster-3", "lima
 
 /// Runs thousands of cases, the same in each run.
 fn config() -> ProptestConfig {
-    ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() }
+    let cases = if cfg!(debug_assertions) { 250 } else { 2_000 };
+    ProptestConfig { cases, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() }
 }
 
 /// Returns small numbers, among which equal ones are frequent, and sometimes any number.

@@ -1,5 +1,7 @@
 //! Runs of the simulation, without and with deliberate defects.
 
+use std::collections::HashSet;
+use std::mem::discriminant;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -8,13 +10,14 @@ use super::faults::FederationPlan;
 use super::rules::{Rule, Violation};
 use crate::defects::{Defect, with_defect};
 
-/// Number of runs that must be free of violations.
-const RUNS: u64 = 200;
+/// Number of runs in `cargo test`.
+const SHORT_RUNS: u64 = 30;
+/// Number of runs before a release.
+const LONG_RUNS: u64 = 5_000;
 /// Maximum number of runs until a defect must be found.
 const MAX_DEFECT_RUNS: u64 = 2_000;
-/// Seeds that find the defects which few runs find. They are tried first, and only save time: after a change of the
-/// simulation, the tests search again, and print the new seeds with `--nocapture`.
-const RARE_SEEDS: [u64; 2] = [1159, 115];
+/// Number of variants of [`Fault`](super::faults::Fault).
+const KINDS_OF_FAULTS: usize = 9;
 
 /// Runs the simulation with one seed.
 fn run(seed: u64) -> Result<(), Violation> {
@@ -54,13 +57,16 @@ fn check_seeds(first: u64, runs: u64) {
 
 #[test]
 fn the_controller_follows_all_rules() {
-    check_seeds(1, RUNS);
+    let incidents = (1..=SHORT_RUNS).flat_map(|seed| FederationPlan::random(seed).incidents);
+    let kinds: HashSet<_> = incidents.map(|incident| discriminant(&incident.fault)).collect();
+    assert_eq!(kinds.len(), KINDS_OF_FAULTS, "the runs must contain each kind of fault");
+    check_seeds(1, SHORT_RUNS);
 }
 
 #[test]
-#[ignore = "takes minutes"]
-fn manual_the_controller_follows_all_rules_in_long_runs() {
-    check_seeds(chosen_seed().unwrap_or(1_000), 20_000);
+#[ignore = "slow: run `make release-check`"]
+fn the_controller_follows_all_rules_in_long_runs() {
+    check_seeds(chosen_seed().unwrap_or(1), LONG_RUNS);
 }
 
 #[test]
@@ -70,118 +76,121 @@ fn manual_all_events_of_a_run() {
 }
 
 /// Checks that a run finds the defect as a violation of `rule`.
-fn check_defect(defect: Defect, rule: Rule) {
+///
+/// `known_seed` is tried first, and only saves time. After a change of the simulation, the test searches again, and
+/// prints the new seed with `--nocapture`.
+fn check_defect(defect: Defect, rule: Rule, known_seed: u64) {
     let is_found = |seed: &u64| with_defect(defect, || run(*seed)).is_err_and(|violation| violation.rule == rule);
-    let seed = RARE_SEEDS.into_iter().chain(1..=MAX_DEFECT_RUNS).find(is_found);
+    let seed = [known_seed].into_iter().chain(1..=MAX_DEFECT_RUNS).find(is_found);
     println!("seed {} finds {defect:?}", seed.unwrap_or_else(|| panic!("no run has found {defect:?}")));
 }
 
 #[test]
 fn deleting_missing_objects_is_found() {
-    check_defect(Defect::MissingObjectDeletes, Rule::MissingIsNotDeleted);
+    check_defect(Defect::MissingObjectDeletes, Rule::MissingIsNotDeleted, 2);
 }
 
 #[test]
 fn moving_replicas_without_the_majority_is_found() {
-    check_defect(Defect::LossWithoutMajority, Rule::LossOnlyAdds);
+    check_defect(Defect::LossWithoutMajority, Rule::LossOnlyAdds, 12);
 }
 
 #[test]
 fn decreasing_too_early_is_found() {
-    check_defect(Defect::EarlyDecrease, Rule::ReadyBeforeDecrease);
+    check_defect(Defect::EarlyDecrease, Rule::ReadyBeforeDecrease, 1159);
 }
 
 #[test]
 fn taking_foreign_objects_is_found() {
-    check_defect(Defect::ForeignObjectTaken, Rule::ForeignIsKept);
+    check_defect(Defect::ForeignObjectTaken, Rule::ForeignIsKept, 1159);
 }
 
 #[test]
 fn copying_allocated_fields_is_found() {
-    check_defect(Defect::AllocatedFieldsCopied, Rule::AllocatedStays);
+    check_defect(Defect::AllocatedFieldsCopied, Rule::AllocatedStays, 1159);
 }
 
 #[test]
 fn overwriting_an_autoscaler_is_found() {
-    check_defect(Defect::AutoscalerOverwritten, Rule::AutoscalerDecides);
+    check_defect(Defect::AutoscalerOverwritten, Rule::AutoscalerDecides, 1159);
 }
 
 #[test]
 fn deleting_a_successor_is_found() {
-    check_defect(Defect::TombstoneDeletesNewObject, Rule::DeletionCompletes);
+    check_defect(Defect::TombstoneDeletesNewObject, Rule::DeletionCompletes, 115);
 }
 
 #[test]
 fn endless_reverts_are_found() {
-    check_defect(Defect::EndlessReverts, Rule::SteadyIsSilent);
+    check_defect(Defect::EndlessReverts, Rule::SteadyIsSilent, 8);
 }
 
 #[test]
 fn delays_by_a_slow_cluster_are_found() {
-    check_defect(Defect::SharedQueue, Rule::SlowDelaysItself);
+    check_defect(Defect::SharedQueue, Rule::SlowDelaysItself, 30);
 }
 
 #[test]
 fn updates_without_preconditions_are_found() {
-    check_defect(Defect::NoPrecondition, Rule::NewerIsKept);
+    check_defect(Defect::NoPrecondition, Rule::NewerIsKept, 1159);
 }
 
 #[test]
 fn ignoring_the_width_is_found() {
-    check_defect(Defect::WidthIgnored, Rule::PartsStayTogether);
+    check_defect(Defect::WidthIgnored, Rule::PartsStayTogether, 1159);
 }
 
 #[test]
 fn copying_a_stateful_set_to_each_cluster_is_found() {
-    check_defect(Defect::HomeIgnored, Rule::RunsOnce);
+    check_defect(Defect::HomeIgnored, Rule::RunsOnce, 115);
 }
 
 #[test]
 fn repeating_a_job_is_found() {
-    check_defect(Defect::JobRepeated, Rule::RunsOnce);
+    check_defect(Defect::JobRepeated, Rule::RunsOnce, 6);
 }
 
 #[test]
 fn moving_claims_is_found() {
-    check_defect(Defect::ClaimsMoved, Rule::DataIsKept);
+    check_defect(Defect::ClaimsMoved, Rule::DataIsKept, 1159);
 }
 
 #[test]
 fn taking_settled_replicas_is_found() {
-    check_defect(Defect::SettledWidthIgnored, Rule::SettledStays);
+    check_defect(Defect::SettledWidthIgnored, Rule::SettledStays, 66);
 }
 
 #[test]
 fn a_budget_for_each_cluster_is_found() {
-    check_defect(Defect::BudgetPerCluster, Rule::RolloutKeepsBudget);
+    check_defect(Defect::BudgetPerCluster, Rule::RolloutKeepsBudget, 5);
 }
 
 #[test]
 fn copying_local_objects_is_found() {
-    check_defect(Defect::LocalObjectCopied, Rule::LocalStays);
+    check_defect(Defect::LocalObjectCopied, Rule::LocalStays, 1159);
 }
 
 #[test]
 fn a_conflict_with_admission_control_is_found() {
-    check_defect(Defect::AdmissionIsConflict, Rule::AdmissionIsAccepted);
+    check_defect(Defect::AdmissionIsConflict, Rule::AdmissionIsAccepted, 1159);
 }
 
 #[test]
 fn a_backend_that_leaves_before_its_callers_is_found() {
-    check_defect(Defect::BackendLeavesFirst, Rule::PartsStayTogether);
+    check_defect(Defect::BackendLeavesFirst, Rule::PartsStayTogether, 1159);
 }
 
 #[test]
 fn scaling_that_deletes_claims_is_found() {
-    check_defect(Defect::ScalingDeletesClaims, Rule::DataIsKept);
+    check_defect(Defect::ScalingDeletesClaims, Rule::DataIsKept, 7);
 }
 
 #[test]
 fn an_empty_start_without_a_confirmation_is_found() {
-    check_defect(Defect::ConfirmationSkipped, Rule::DataIsKept);
+    check_defect(Defect::ConfirmationSkipped, Rule::DataIsKept, 115);
 }
 
 #[test]
 fn a_second_database_is_found() {
-    check_defect(Defect::DataNotSearched, Rule::StateRunsOnce);
+    check_defect(Defect::DataNotSearched, Rule::StateRunsOnce, 5);
 }

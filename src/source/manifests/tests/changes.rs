@@ -93,7 +93,12 @@ fn document() -> impl Strategy<Value = String> {
     prop_oneof![6 => service(), 1 => service().prop_map(being_deleted), 1 => Just("a: [\n".to_owned())]
 }
 
+/// Number of random cases: few in `cargo test`, and many with `--release`.
+const CASES: u32 = if cfg!(debug_assertions) { 32 } else { 256 };
+
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(CASES))]
+
     #[test]
     fn reading_the_changed_files_equals_reading_all(
         edits in prop::collection::vec((0..4, prop::collection::vec(document(), 0..4), any::<bool>()), 1..20),

@@ -143,7 +143,7 @@ fn check_mcs_zone(
 }
 
 proptest! {
-    #![proptest_config(Cases { cases: 24, max_shrink_time: 15_000, ..Cases::default() })]
+    #![proptest_config(Cases { cases: crate::cases(24), max_shrink_time: 15_000, ..Cases::default() })]
 
     #[test]
     fn each_schema_contains_the_services_that_its_exports_select(federation in federations(), choices in export_choices()) {
