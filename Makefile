@@ -1,5 +1,5 @@
-# All targets work in a fresh clone. They need Rust (version in Cargo.toml), and the tests and `dist` also need Go (version
-# in tests/testbed/go.mod). `make test` installs everything else.
+# All targets work in a fresh clone. They need Rust (version in Cargo.toml). `e2e`, `testbed` and `release-check` also need
+# Debian 12 and Go (version in tests/testbed/go.mod), and install everything else. `cargo test` needs none of these targets.
 
 CARGO ?= cargo
 
@@ -7,25 +7,37 @@ CARGO ?= cargo
 BUILDER ?= $(firstword $(notdir $(shell command -v docker podman buildah)))
 IMAGE ?= signpost:0.1.0
 
-.PHONY: help test lint packages testbed budget bench bench-peers bench-xdp static image dist
+TESTBED := $(CURDIR)/target/testbed
+
+export CARGO
+
+.PHONY: help e2e release-check lint packages testbed budget bench bench-peers bench-xdp static image dist
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-test: packages testbed ## run all tests, including those with Kubernetes API servers and resolvers; uses sudo
-	CARGO='$(CARGO)' tests/run.sh
+e2e: testbed ## test the optimised program with real API servers, nodes, resolvers and a browser; uses sudo
+	tests/run.sh $(JOBS)
+
+release-check: export SIGNPOST_PROGRAM := $(CURDIR)/target/image/signpost
+release-check: testbed static ## run the long and rare tests: simulations, installations, other versions of Kubernetes, Istio
+	tests/testbed/build.sh $(TESTBED) oldest_kubernetes newest_kubernetes
+	$(CARGO) test --locked --release --lib --test answer -- --include-ignored --skip manual_
+	KUBEBUILDER_ASSETS=$(TESTBED)/oldest tests/run.sh kube_source deployment
+	KUBEBUILDER_ASSETS=$(TESTBED)/newest tests/run.sh
+	KUBEBUILDER_ASSETS=$(TESTBED)/newest tests/run.sh installations
+	tests/run.sh istio_gateways istio_mesh
 
 lint: ## check the format and run clippy; warnings are errors
 	$(CARGO) fmt --all --check
 	$(CARGO) fmt --check --manifest-path tests/loom/Cargo.toml
-	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
+	$(CARGO) clippy --locked --workspace --all-targets --test '*' -- -D warnings
 
 packages: ## install the missing Debian packages of tests/apt-packages.txt; uses sudo
 	tests/install-packages.sh
 
-testbed: packages ## build the programs that the tests need, such as kube-apiserver, into target/testbed (15 minutes the first time)
-	tests/testbed/build.sh target/testbed
-	tests/testbed/traefik.sh target/testbed
+testbed: packages ## install the programs that the tests need, such as kube-apiserver, into target/testbed
+	tests/testbed/build.sh $(TESTBED)
 
 budget: packages ## compare the CPU instructions per query with benches/instructions/budget.txt
 	$(CARGO) bench --locked --package signpost --no-default-features --bench instructions
@@ -52,5 +64,5 @@ image: static ## build the image IMAGE (default: signpost:0.1.0) with docker, po
 	$(BUILDER) build --target ready --tag $(IMAGE) .
 
 dist: static ## write the archive, its SBOM, the Helm charts and their checksums into target/release-files
-	tests/testbed/build.sh target/testbed helm
-	CARGO='$(CARGO)' release/package.sh
+	tests/testbed/build.sh $(TESTBED) helm
+	release/package.sh

@@ -9,7 +9,7 @@ export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 
 missing=()
 while read -r package program; do
-    command -v "$program" >/dev/null || missing+=("$package")
+    [[ $program == /* && -e $program ]] || command -v "$program" >/dev/null || missing+=("$package")
 done < <(grep -v '^#' "$list")
 ((${#missing[@]})) || exit 0
 
@@ -35,7 +35,7 @@ apt-get update -qq </dev/null
 apt-get install -qq -y --no-install-recommends "$@" </dev/null
 for package in "$@"; do
     case $package in
-    bind9 | dnsdist | haproxy | knot | knot-resolver | nsd | pdns-recursor | prometheus | unbound)
+    bind9 | containerd | dnsdist | haproxy | knot | knot-resolver | nsd | pdns-recursor | prometheus | unbound)
         dpkg --listfiles "$package" | sed -n 's|.*/systemd/system/\([^/@]*\.service\)$|\1|p' |
             xargs --no-run-if-empty systemctl disable --quiet
         ;;

@@ -1,133 +1,164 @@
 #!/usr/bin/env bash
-# Runs all tests. `make test` installs the packages and builds the test bed before it calls this script.
+# Builds the optimised program and runs the end-to-end tests against it. `make e2e` installs what they need first.
 #
-# Most tests wait for servers and timers, so several jobs run at the same time. Their output is printed at the end.
+# Usage: run.sh [JOB...]      runs these jobs, by default all of `make e2e`; the function `jobs_of_e2e` lists them
+#        run.sh --build       only builds
+#
+# PROFILE           Cargo profile of the program. The default is bench; with dev, a change builds much faster.
+# SIGNPOST_PROGRAM  static program to test instead, such as that of `make static`
+#
+# Most tests wait for servers and timers, so several jobs run at the same time. Their logs stay in target/e2e/logs.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-cargo=${CARGO:-cargo}
+out=$PWD/target/e2e
+logs=$out/logs
 
-loom=(test --locked --manifest-path tests/loom/Cargo.toml --target-dir target/loom)
-
-"$cargo" test --locked --workspace --no-run || exit
-
-if ((EUID != 0)); then
-    "$cargo" "${loom[@]}" --no-run || exit
-    echo "The tests create network namespaces and load BPF programs, so they now run as root with sudo."
-    variables=("PATH=$PATH" "CARGO_HOME=${CARGO_HOME:-$HOME/.cargo}" "RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}")
-    # With other values of these variables, cargo would build everything again.
-    for name in $(compgen -e | grep -E '^(CARGO|RUST|CI$)' | grep -v TOKEN); do variables+=("$name=${!name}"); done
-    exec sudo --set-home env "${variables[@]}" OWNER="$(id -u):$(id -g)" tests/run.sh
-fi
-# Debian installs some programs in directories that are only in the PATH of root.
-export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
-
-# With one thread and fewer garbage collections, kube-apiserver and kubectl need a third less CPU time.
-export GOMAXPROCS=1 GOGC=400 GOMEMLIMIT=400MiB
-
-# Number of jobs at the same time. With more, a slow machine with two cores starves the API servers until they exit.
-slots=$(($(nproc) > 2 ? 7 : 5))
-
-# run RUNNER CARGO_OPTION... -- TEST_OPTION...: runs test programs as arguments of the command RUNNER.
-#
-# All calls select the same packages. Otherwise, the features of the dependencies could differ, and cargo would
-# build them again. Tests that need other programs are ignored by default. Of the ignored ones, only long runs
-# (manual_*) and the helper processes of other tests (helper_*) are skipped here.
-run() {
-    "$cargo" test --locked --workspace --no-fail-fast --config "target.'cfg(unix)'.runner = '$1'" "${@:2}" \
-        --include-ignored --skip manual_ --skip helper_
-}
-# Tests that measure delays have the highest priority, and those that only compute have the lowest.
-urgent() { run env "$@"; }
-normal() { run "nice -n 4" "$@" --test-threads 2; }
-isolated() { run "nice -n 4 tests/isolated.sh" "$@" --test-threads 2; }
-idle() { run "nice -n 19" "$@"; }
-
-# Long jobs come first. Tests that share API servers run one after the other, so each such set is a job.
-start_jobs() {
-    local file name others=()
-    shopt -s nullglob
-    for file in {.,crates/*}/tests/{*.rs,*/main.rs}; do
-        name=$(basename "${file%/main.rs}" .rs)
-        case $name in
-        clusters | daemon | deployment | documented | library) ;;
-        static_program) ;; # Not a test: tests/deployment/image.rs builds it.
-        *) others+=(--test "$name") ;;
-        esac
-    done
-
-    job voting normal --test clusters -- voting::
-    job federation isolated --test clusters -- federation:: --skip federation::applications:: --skip federation::cases::failover::
-    job clusters normal --test clusters -- --skip voting:: --skip federation:: --skip kube_source:: --skip acme:: --skip identity:: \
+# Each line has a name, a class from below, a test program, and options of that program. Long jobs come first. Tests that
+# share API servers run one after the other, so each such set is a job.
+jobs_of_e2e() {
+    job game_day timed deployment production::game_day::
+    job voting normal clusters voting::
+    job federation isolated clusters federation:: --skip federation::applications:: --skip federation::cases::failover::
+    job clusters normal clusters --skip voting:: --skip federation:: --skip kube_source:: --skip acme:: --skip identity:: \
         --skip peers::
-    job kube_source normal --test clusters -- kube_source::
-    job failover isolated --test clusters -- federation::cases::failover::
-    job peers normal --test clusters -- peers::
-    job simulations idle --lib -- simulator:: simulation::
-    job daemon urgent --test daemon -- --skip status_page:: --skip hosts_clients::browser:: --skip xdp::mutations:: \
-        --test-threads $(($(nproc) + 1))
-    job federation_install isolated --test deployment -- federation_install::
-    job production normal --test deployment -- production::
-    job cases normal --test library -- cases::
-    job applications isolated --test clusters -- federation::applications::
-    job browser_and_mutations normal --test daemon -- status_page:: hosts_clients::browser:: xdp::mutations::
-    job documented normal --test documented --
-    job deployment normal --test deployment -- --skip federation_install:: --skip production::
-    job acme_and_identity normal --test clusters -- acme:: identity::
-    job units normal --lib --bins -- --skip simulator:: --skip simulation::
-    job library normal --test library -- --skip cases::
-    job others normal "${others[@]}" --
-    job doc "$cargo" test --locked --workspace --doc
-    job loom nice -n 19 "$cargo" "${loom[@]}"
+    job kube_source normal clusters kube_source::
+    job cases normal system cases::
+    job changes normal deployment production::changes::
+    job applications isolated clusters federation::applications::
+    job failover isolated clusters federation::cases::failover::
+    job system timed system --skip cases:: --skip status_page:: --skip hosts_clients::browser:: --skip xdp::mutations::
+    job documented normal documented
+    job peers normal clusters peers::
+    job browser_and_mutations normal system status_page:: hosts_clients::browser:: xdp::mutations::
+    job acme_and_identity normal clusters acme:: identity::
+    job deployment normal deployment --skip production::
+    job federation_api normal api
+    job loom normal signpost_loom
 }
 
-# job NAME COMMAND...: waits for a free slot, and starts the command in the background.
+# These jobs run only if they are named, as `make release-check` does.
+jobs_of_release_check() {
+    job installations isolated deployment --ignored
+    job istio_gateways istio gateways
+    job istio_mesh istio mesh
+}
+
+# Tests that measure delays have priority on the CPU.
+timed() { "$out/$1" "${@:2}" --test-threads $(($(nproc) + 1)); }
+normal() { nice -n 10 "$out/$1" "${@:2}" --test-threads 2; }
+isolated() { nice -n 10 tests/isolated.sh "$out/$1" "${@:2}" --test-threads 2; }
+# The first script builds Istio for both, without the limits that `run_jobs` sets for Go.
+istio() { flock "$out/istio.lock" env -u GOMAXPROCS -u GOMEMLIMIT tests/controllers/run.sh "$1" "$SIGNPOST_PROGRAM"; }
+
+build() {
+    rm -rf "$out" && mkdir -p "$logs" || return
+    if [[ -z ${SIGNPOST_PROGRAM-} ]]; then
+        # Without the default feature, Cargo does not also link src/main.rs.
+        build_tests rustc --profile "${PROFILE:-bench}" --no-default-features --test static_program \
+            -- -C target-feature=+crt-static || return
+        mv "$out/static_program" "$out/signpost"
+    fi
+    build_tests test --no-run --test api --test clusters --test deployment --test documented --test system || return
+    build_tests test --no-run --manifest-path tests/loom/Cargo.toml --target-dir target/loom --lib
+}
+
+# build_tests SUBCOMMAND OPTION...: runs Cargo, and links each test program into $out under the name of its target.
+build_tests() {
+    "${CARGO:-cargo}" "$1" --locked --message-format json-render-diagnostics "${@:2}" |
+        sed -n 's/.*"executable":"\([^"]*\/deps\/[^"]*\)".*/\1/p' |
+        while read -r path; do ln --symbolic "$path" "$out/$(basename "${path%-*}")"; done
+}
+
+# job NAME COMMAND...: if the job is selected, waits for a free slot and starts the command in the background.
 job() {
+    [[ ${#selected[@]} == 0 || " ${selected[*]} " == *" $1 "* ]] || return 0
+    # With more jobs, a slow machine with two cores starves the API servers until they exit.
+    local slots=$(($(nproc) > 2 ? 7 : 5))
     while (($(jobs -pr | wc -l) >= slots)); do sleep 1; done
-    touch "$logs/.$1.open"
+    started+=("$1")
     # Job control gives the job its own process group, which `clean_up` kills if this script is interrupted.
     set -m
     (
         result=passed
         TIMEFORMAT="started at $SECONDS s, took %0R s, CPU %0U s + %0S s"
         times=$({ time "${@:2}" </dev/null >"$logs/$1" 2>&1; } 2>&1) || result=FAILED
+        # A job without tests has an outdated filter.
+        if grep -q '^running 0 tests' "$logs/$1"; then result=FAILED; fi
         echo "job $1: $result, $times" | tee -a "$logs/$1"
-        [[ $result == passed ]] && rm "$logs/.$1.open"
     ) &
     set +m
 }
 
-logs=$(mktemp -d)
-touch "$logs/.start"
+run_jobs() {
+    # Debian installs some programs in directories that are only in the PATH of root.
+    export PATH=$PWD/target/testbed:$PATH:/usr/local/sbin:/usr/sbin:/sbin
+    export SIGNPOST_PROGRAM=${SIGNPOST_PROGRAM:-$out/signpost}
+    # With one thread and fewer garbage collections, kube-apiserver and kubectl need a third less CPU time.
+    export GOMAXPROCS=1 GOGC=400 GOMEMLIMIT=400MiB
+    trap clean_up EXIT
+    SECONDS=0
+    started=()
+    jobs_of_e2e
+    if ((${#selected[@]})); then jobs_of_release_check; fi
+    wait
+}
+
 clean_up() {
     for pid in $(jobs -pr); do kill -- "-$pid" 2>/dev/null; done
-    # Some tests build or install into these directories, which belong to the user who has called sudo.
-    if [[ -n ${OWNER-} ]]; then
-        find target/ tests/page "$CARGO_HOME" -user root -cnewer "$logs/.start" -exec chown --no-dereference "$OWNER" {} +
-    fi
-    rm -r "$logs"
+    # The tests write into these directories, which belong to the user who has called sudo.
+    if [[ -n ${OWNER-} ]]; then chown --recursive --no-dereference "$OWNER" "$out" target/{page,controllers} 2>/dev/null; fi
 }
-trap clean_up EXIT
 
-start_jobs
-wait
-cat "$logs"/*
+# Prints the logs of the failed jobs and the totals. Fails if a job has failed or does not exist.
+#
+# The logs have the results, because `wait PID` is not reliable: process numbers repeat during a run, and bash forgets
+# the status of a job when a later command gets its number.
+report() {
+    local name failed=()
+    for name in "${selected[@]:-${started[@]}}"; do
+        if [[ ! -f $logs/$name ]]; then
+            echo "$0: unknown job \"$name\"" >&2
+            failed+=("$name")
+        elif ! grep -aq "^job $name: passed" "$logs/$name"; then
+            printf '\n==== log of the job %s\n' "$name"
+            print_end_of_failures "$logs/$name"
+            failed+=("$name")
+        fi
+    done
+    echo
+    cat "$logs"/* 2>/dev/null | awk '/^test result: / { passed += $4; failed += $6 }
+        END { printf "e2e: %d passed, %d failed\n", passed, failed }'
+    ((${#failed[@]} == 0)) && return
+    echo "failed jobs: ${failed[*]}; the complete logs are in target/e2e/logs"
+    return 1
+}
 
-printf '\nsummary:\n'
-grep -ahE '^ +(Running|Doc-tests) |^test result: |^test .* FAILED$|^error: |^job ' "$logs"/*
-# Prints the last 40 lines of each failed test without backtraces.
-awk '
-    function print_lines() {
-        for (n = (count > 40 ? count - 40 : 0); n < count; n++) print lines[n]
-        count = 0
-        inside = 0
-    }
-    /^---- .* stdout ----$/ { if (inside) print_lines(); inside = 1; trace = 0; print "" ; print; next }
-    inside && /^failures:$/ { print_lines(); next }
-    /^stack backtrace:$/ { trace = 1 }
-    /^$/ || /^thread / { trace = 0 }
-    inside && !trace && !/^note: / { lines[count++] = substr($0, 1, 400) }
-    END { if (inside) print_lines() }
-' "$logs"/*
-# A job removes its file when it has passed. `wait PID` cannot tell the result: process numbers repeat during a run, and
-# bash forgets the status of a job when a later command gets its number.
-[[ -z $(find "$logs" -name '*.open') ]]
+# Prints the last 150 lines of each failed test without backtraces, or of the whole log if it has no such test.
+print_end_of_failures() {
+    awk '
+        function print_lines() {
+            for (n = (count > 150 ? count - 150 : 0); n < count; n++) print lines[n]
+            count = 0
+        }
+        /^---- .* stdout ----$/ { if (tests++) print_lines(); count = 0; trace = 0; print ""; print; next }
+        /^stack backtrace:$/ { trace = 1; next }
+        trace && /^ +([0-9]+:|at) / { next }
+        !/^note: / { trace = 0; lines[count++] = substr($0, 1, 400) }
+        END { print_lines() }
+    ' "$1"
+}
+
+if [[ ${1-} == --build ]]; then
+    build
+    exit
+fi
+selected=("$@")
+# OWNER is set in the second run of this script, so root never runs Cargo for another user.
+if [[ -z ${OWNER-} ]]; then build || exit; fi
+if ((EUID != 0)); then
+    echo "The tests create network namespaces and load BPF programs, so they now run as root with sudo."
+    exec sudo --set-home env PATH="$PATH" OWNER="$(id -u):$(id -g)" SIGNPOST_PROGRAM="${SIGNPOST_PROGRAM-}" \
+        ${KUBEBUILDER_ASSETS:+"KUBEBUILDER_ASSETS=$KUBEBUILDER_ASSETS"} tests/run.sh "$@"
+fi
+run_jobs
+report

@@ -1,5 +1,4 @@
-//! Copy of `src/main.rs` that `tests/deployment/image.rs` links statically:
-//! `cargo rustc --test static_program -- -C target-feature=+crt-static`.
+//! Copy of `src/main.rs` that `tests/run.sh` optimises and links statically, like the program in the image.
 
 use std::process::ExitCode;
 

@@ -12,6 +12,24 @@ permissions:
   contents: read
 
 jobs:
+  check:
+    runs-on: ubuntu-24.04
+    # The tests need Debian 12 and the rights of root. Real nodes cannot keep their disks in the container's overlay.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+      volumes: [/tmp]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: tests/testbed/go.mod
+          cache: false
+      - run: apt-get update && apt-get install --yes python3-venv
+      - run: make release-check
+
   build:
     strategy:
       matrix:
@@ -23,10 +41,6 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: tests/testbed/helm/go.mod
-          cache: false
       - name: Install the Rust version of Cargo.toml
         run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
       - run: make dist
@@ -39,7 +53,7 @@ jobs:
           if-no-files-found: error
 
   publish:
-    needs: build
+    needs: [check, build]
     runs-on: ubuntu-24.04
     permissions:
       contents: write # the release

@@ -98,7 +98,6 @@ impl Federation {
 }
 
 #[test]
-#[ignore = "needs the test bed, lego and Pebble: run `make test`"]
 fn two_clients_obtain_certificates_for_the_same_name_through_different_instances() {
     let federation = Federation::start();
     let sandbox = &federation.sandbox;
@@ -137,7 +136,6 @@ fn two_clients_obtain_certificates_for_the_same_name_through_different_instances
 }
 
 #[test]
-#[ignore = "needs the test bed and Linux namespaces: run `make test`"]
 fn instances_share_only_updates_that_are_signed_and_stored() {
     let federation = Federation::start();
     let [first, second] = [0, 1].map(|own| federation.start_instance(own, User::Voter));

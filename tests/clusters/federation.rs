@@ -154,7 +154,6 @@ spec:
 
 /// The example of the 2015 design "Cross-cluster Load Balancing and Service Discovery".
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_walk_through_of_the_design_works() {
     let federation = federation();
     let _federate = federation.start_program();
@@ -182,7 +181,6 @@ fn the_walk_through_of_the_design_works() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_deployment_rolls_out_and_moves() {
     let federation = federation();
     let _federate = federation.start_program();
@@ -218,7 +216,6 @@ spec:
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_stopped_member_delays_only_itself() {
     let federation = federation();
     let federate = federation.start_program();
@@ -250,7 +247,6 @@ fn a_stopped_member_delays_only_itself() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn problems_in_one_cluster_are_reported_and_others_continue() {
     let federation = federation();
     let _federate = federation.start_program();
@@ -308,7 +304,6 @@ spec: {hard: {services: '0'}}
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn deleted_namespaces_keep_what_others_created() {
     let federation = federation();
     let _federate = federation.start_program();
@@ -348,7 +343,6 @@ fn deleted_namespaces_keep_what_others_created() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn only_one_name_of_a_cluster_is_used() {
     let federation = federation();
     let members = &federation.members[..1];
@@ -371,7 +365,6 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_lost_or_restored_federation_api_changes_no_member() {
     let federation = federation();
     let federate = federation.start_program();
@@ -440,7 +433,6 @@ fn a_lost_or_restored_federation_api_changes_no_member() {
 
 /// `SIGNPOST_STEADY_SECONDS` sets the duration. The safety rules demand ten minutes.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn nothing_is_written_without_changes() {
     let federation = federation();
     let _federate = federation.start_program();

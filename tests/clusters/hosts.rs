@@ -33,7 +33,6 @@ const PARIS: &str = "198.51.100.0/24";
 const OSAKA: &str = "203.0.113.0/24";
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn host_names_follow_the_objects_of_three_clusters() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let clusters = Cluster::start_all(&["virginia", "ireland", "tokyo"]);

@@ -96,7 +96,6 @@ fn assert_fails(config: &Path, line: &str, parts: &[&str]) {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_running_server_identifies_the_cluster_of_a_directive() {
     let test = TestClusters::new();
     let signpost =
@@ -137,7 +136,6 @@ fn the_running_server_identifies_the_cluster_of_a_directive() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn without_a_server_the_cluster_is_identified_by_other_means() {
     let test = TestClusters::new();
     let state = test.state_section();
@@ -176,7 +174,6 @@ fn without_a_server_the_cluster_is_identified_by_other_means() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn swapped_kubeconfigs_get_no_votes_and_are_diagnosed() {
     let test = TestClusters::new();
     let health = "cluster: cluster-1\nhealth: {quorum: majority}\n";

@@ -87,7 +87,6 @@ fn code(status: &str, extended_errors: &[u16]) -> (String, Vec<u16>) {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn changes_in_a_cluster_show_in_the_answers() {
     let clusters = federation();
     let signpost = Signpost::start(&Setup::new(clusters.iter().map(direct).collect()));
@@ -137,7 +136,6 @@ fn changes_in_a_cluster_show_in_the_answers() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn unreachable_and_unresponsive_clusters_stay_in_the_answers() {
     let clusters = federation();
     let [dead, frozen, hidden] = [0, 1, 2].map(|i| &clusters[i]);
@@ -212,7 +210,6 @@ fn unreachable_and_unresponsive_clusters_stay_in_the_answers() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn after_a_start_without_one_cluster_only_names_that_it_may_have_fail() {
     let clusters = federation();
     for (cluster, ingress) in clusters.iter().zip(INGRESS) {
@@ -252,7 +249,6 @@ fn after_a_start_without_one_cluster_only_names_that_it_may_have_fail() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_documented_roles_are_sufficient_and_minimal() {
     let clusters = federation();
     let cluster = &clusters[0];
@@ -327,7 +323,6 @@ fn the_documented_roles_are_sufficient_and_minimal() {
 /// Tests an assumption of the reflector: after a small list, a watch of an idle kind receives a
 /// bookmark with the API server's current resourceVersion.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_list_triggers_bookmarks_for_idle_watches() {
     let clusters = federation();
     let cluster = &clusters[0];
@@ -350,7 +345,6 @@ fn a_list_triggers_bookmarks_for_idle_watches() {
 
 /// The CRDs of sigs.k8s.io/mcs-api are installed while Signpost is running.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn exports_and_imports_of_the_mcs_api_are_used_after_the_installation_of_its_crds() {
     let clusters = federation();
     let crds = ["serviceexports", "serviceimports"].map(|plural| {
@@ -421,7 +415,6 @@ fn exports_and_imports_of_the_mcs_api_are_used_after_the_installation_of_its_crd
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_location_of_a_cluster_comes_from_its_nodes() {
     let clusters = federation();
     for (cluster, ingress) in clusters.iter().zip(INGRESS) {

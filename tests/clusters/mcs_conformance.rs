@@ -25,7 +25,6 @@ const CLUSTER_ADDRESSES: [&str; 2] = ["127.0.9.61", "127.0.9.62"];
 const DNS_TESTS: usize = 6;
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_dns_tests_of_the_mcs_api_pass() {
     let clusters = Cluster::start_all(&["cluster-1", "cluster-2"]);
     let crds = testbed_directory().join("mcs-crds");

@@ -56,7 +56,6 @@ struct Night {
 }
 
 #[test]
-#[ignore = "needs the test bed and Chromium: run `make test`"]
 fn the_history_tells_the_story_of_a_night() {
     let mut night = Night::new();
     let [gateway, _other_gateway] = [0, 1].map(|n| night.start_gateway(n));

@@ -26,7 +26,6 @@ const HIDDEN: &str = "hidden.shop.fed.example.org";
 
 /// The steps build on each other, because the start of the programs takes long.
 #[test]
-#[ignore = "needs root, Debian packages and the test bed: run `make test`"]
 fn all_features_work_through_peers_and_failures_end_as_documented() {
     let (start, mut network) = (Instant::now(), PeerNetwork::start());
     macro_rules! run {

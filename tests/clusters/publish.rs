@@ -22,7 +22,6 @@ const SEVERAL_PROBES: Duration = Duration::from_secs(5);
 
 /// The steps build on each other, because the start of the programs takes long.
 #[test]
-#[ignore = "needs Debian packages and the test bed: run `make test`"]
 fn changes_reach_the_provider_and_failures_of_the_writer_lose_no_name() {
     let provider = Provider::start();
     let first = provider.start_instance(1);
@@ -133,7 +132,6 @@ spec: {endpoints: [{dnsName: www.example.net, recordType: A, targets: [192.0.2.1
 ";
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn invalid_input_causes_an_error_and_a_metric_and_no_change() {
     let (hub, directory) = (Cluster::start_with("hub", Controllers::None), tempfile::tempdir().expect("a directory"));
     let write =

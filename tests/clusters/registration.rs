@@ -116,7 +116,6 @@ fn setup(central: &Cluster, state: &Path) -> Setup {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn clusters_are_registered_and_removed_while_queries_are_answered() {
     let start = |name| thread::spawn(move || Cluster::start_with(name, Controllers::None));
     let [central, oslo, rome] =

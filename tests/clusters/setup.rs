@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use signpost_testkit::cluster::{Cluster, User, testbed_directory, workload};
+use signpost_testkit::cluster::{Cluster, User, search_path, workload};
 use signpost_testkit::dig::{Dig, sorted_addresses};
 use signpost_testkit::signpost::{MemberSource, Setup, Signpost, ZONE, http_get, metric, program};
 use signpost_testkit::{check_equal, free_port, loopback, repository, wait_for};
@@ -88,7 +88,6 @@ fn accounts(cluster: &Cluster) -> String {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn invalid_input_changes_nothing_and_an_interrupted_run_is_completed() {
     let clusters = Cluster::start_all(&["berlin", "oregon"]);
     let [berlin, oregon] = [0, 1].map(|n| clusters[n].kubeconfig_text(User::Admin));
@@ -185,15 +184,14 @@ fn check_that_git_takes_no_secrets(user: &Newcomer) {
 
 /// kind and MetalLB give load balancers private addresses.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_printed_commands_install_the_chart_for_a_private_cluster() {
     let cluster = Cluster::start("kind");
     cluster.apply(&workload("shop", "cart", 1));
     cluster.set_ingress("shop", "cart", &["172.18.255.200"]);
     let user = Newcomer::new(&[("kind-berlin", cluster.kubeconfig_text(User::Admin))]);
     let shell = |commands: &str| {
-        let path = format!("{}:{}", testbed_directory().display(), std::env::var("PATH").expect("PATH is set"));
-        let output = user.command("sh").args(["-ec", commands]).env("PATH", path).output().expect("the shell runs");
+        let output =
+            user.command("sh").args(["-ec", commands]).env("PATH", search_path()).output().expect("the shell runs");
         assert!(output.status.success(), "{commands}{}", String::from_utf8_lossy(&output.stderr));
     };
     // The test bed has its own roles in this namespace.
@@ -238,7 +236,6 @@ fn the_printed_commands_install_the_chart_for_a_private_cluster() {
 
 /// k3s calls every context `default`, and its users keep one kubeconfig for each cluster.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn contexts_with_the_same_name_in_separate_files_stay_apart() {
     let clusters = Cluster::start_all(&["a", "b"]);
     let user = Newcomer::new(&[]);
@@ -277,7 +274,6 @@ fn write_json(path: &Path, value: &Value) {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_server_outlives_three_lifetimes_of_its_tokens_and_restarts() {
     let cluster = Cluster::start("berlin");
     cluster.apply(&format!("{}---{}", include_str!("../../config/rbac/rbac.yaml"), workload("shop", "cart", 1)));
@@ -323,7 +319,6 @@ fn the_server_outlives_three_lifetimes_of_its_tokens_and_restarts() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_token_that_will_expire_causes_warnings_until_it_is_replaced() {
     let cluster = Cluster::start("berlin");
     cluster.apply(include_str!("../../config/rbac/rbac.yaml"));
@@ -351,7 +346,6 @@ fn a_token_that_will_expire_causes_warnings_until_it_is_replaced() {
 
 /// Follows docs/providers.md. The context hub leads to a cluster that also serves.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn init_prepares_publishing_and_its_removal_keeps_the_names() {
     let clusters = Cluster::start_all(&["berlin", "oregon"]);
     let [berlin, oregon] = [0, 1].map(|n| clusters[n].kubeconfig_text(User::Admin));

@@ -18,7 +18,6 @@ use signpost_testkit::{check_equal, wait_for};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_cluster_survives_a_restart_of_its_api_server() {
     let cluster = Cluster::start("alpha");
     cluster.apply(&workload("shop", "cart", 2));
@@ -56,7 +55,6 @@ fn a_cluster_survives_a_restart_of_its_api_server() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_paused_proxy_delays_data_without_loss() {
     let upstream = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = PausableProxy::start(upstream.local_addr().unwrap());
@@ -104,7 +102,6 @@ fn assert_resolves(dig: &Dig<'_>) {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn resolvers_query_the_servers_of_a_stub_zone() {
     let text = zone_file();
     let server = DnsServer::start(&DnsServerConfig::Nsd { zone: ZONE, text: &text });
@@ -117,7 +114,6 @@ fn resolvers_query_the_servers_of_a_stub_zone() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_resolver_finds_the_delegated_servers_from_the_root() {
     let text = zone_file();
     let namespace = NetworkNamespace::new();
@@ -137,7 +133,6 @@ fn a_resolver_finds_the_delegated_servers_from_the_root() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn dropping_a_process_kills_its_children() {
     let directory = tempfile::tempdir().unwrap();
     let process = Process::start(ProcessOptions {

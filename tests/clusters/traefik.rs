@@ -69,7 +69,6 @@ struct Comparison {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn signpost_returns_a_cluster_if_traefik_serves_the_name() {
     let file =
         fs::read_to_string(repository().join("tests/clusters/traefik/situations.yaml")).expect("a readable file");

@@ -26,7 +26,6 @@ fn three_voters(namespace: &str) -> VotingClusters {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_backend_that_fails_is_omitted_until_it_recovers() {
     let mut test = three_voters("failure");
     test.stop_backend(1);
@@ -36,7 +35,6 @@ fn a_backend_that_fails_is_omitted_until_it_recovers() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn an_instance_that_is_cut_off_removes_nothing() {
     let test = three_voters("cut");
     let TestInstance { namespace, tunnels, .. } = &test.instances[0];
@@ -59,7 +57,6 @@ fn an_instance_that_is_cut_off_removes_nothing() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn two_clusters_that_cannot_reach_the_third_one_remove_it() {
     let test = three_voters("two");
     let block = |instance: usize| {
@@ -96,7 +93,6 @@ fn two_clusters_that_cannot_reach_the_third_one_remove_it() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_failure_of_an_api_server_removes_nothing() {
     let test = three_voters("api");
     test.clusters[1].kill();
@@ -108,7 +104,6 @@ fn the_failure_of_an_api_server_removes_nothing() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn if_all_backends_fail_all_are_included_with_a_short_ttl() {
     let mut test = three_voters("all");
     (1..=3).for_each(|cluster| test.stop_backend(cluster));
@@ -124,7 +119,6 @@ fn if_all_backends_fail_all_are_included_with_a_short_ttl() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn an_instance_without_write_permission_abstains_and_logs_a_warning() {
     let test = three_voters("rights");
     let cluster = &test.clusters[0];

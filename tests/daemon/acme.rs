@@ -8,7 +8,7 @@ use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::tsig::{TsigAlgorithm, TsigError};
 use hickory_proto::rr::rdata::{A, TXT};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType, TSigner};
-use signpost_testkit::dig::Dig;
+use signpost_testkit::client::DnsClient;
 use signpost_testkit::signpost::{MemberSource, START_TIMEOUT, Setup, Signpost, ZONE, http_get, metric};
 use signpost_testkit::{check_equal, free_port, loopback, wait_for};
 use tempfile::TempDir;
@@ -92,7 +92,7 @@ impl Server {
     /// Returns the status of an answer, followed by its data.
     fn query(&self, relative: &str, rtype: &str) -> String {
         let reply =
-            Dig::at(self.signpost.ports.external).query(&format!("{relative}.{ZONE}"), rtype).expect("an answer");
+            DnsClient::at(self.signpost.ports.external).query(&format!("{relative}.{ZONE}"), rtype).expect("an answer");
         [vec![reply.status.clone()], reply.data()].concat().join(" ").replace('"', "")
     }
 

@@ -5,27 +5,9 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use rustix::process::Signal;
+use signpost_testkit::demo::{DEADLINE, Demo, DemoServer, EXTERNAL, RESOLVER_ZONE, SERVICE, start_resolver};
 use signpost_testkit::dig::sorted_addresses;
 use signpost_testkit::{loopback, wait_for};
-
-use super::server::{DEADLINE, Demo, DemoServer, EXTERNAL, SERVICE};
-
-const ZONE: &str = "\
-$TTL 7
-@ SOA ns1 hostmaster 1 7200 900 1209600 300
-@ NS ns1
-ns1 A 192.0.2.1
-";
-
-/// Starts a server for the zone `elb.test`.
-pub fn start_resolver(records: &str) -> DemoServer {
-    let demo = Demo::new();
-    fs::write(demo.path().join("zones/elb.test.zone"), format!("{ZONE}{records}"))
-        .expect("the test directory is writable");
-    let zone = "zones:\n  - {name: elb.test, schema: static, file: ../zones/elb.test.zone}";
-    demo.edit_config("zones:", zone);
-    DemoServer::start(demo, &[])
-}
 
 /// Returns the demo with `resolver` as its resolver.
 fn demo_with_resolver(resolver: &DemoServer) -> Demo {
@@ -36,7 +18,6 @@ fn demo_with_resolver(resolver: &DemoServer) -> Demo {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn answers_contain_hostnames_in_cname_mode() {
     let resolver = start_resolver("lb A 104.197.74.78\n");
     let demo = demo_with_resolver(&resolver);
@@ -50,10 +31,10 @@ fn answers_contain_hostnames_in_cname_mode() {
         fs::write(&path, text).expect("the test directory is writable");
     }
     let server = DemoServer::start(demo, &[]);
-    let dig = server.external();
+    let client = server.external();
     let mut hostnames = BTreeSet::new();
     wait_for("answers contain both names", DEADLINE, || {
-        let reply = dig.query(SERVICE, "A")?;
+        let reply = client.query(SERVICE, "A")?;
         let [record] = &reply.answer[..] else { return Err(format!("{reply:?}")) };
         let words: Vec<&str> = record.split_whitespace().collect();
         assert_eq!(words[1..4], ["180", "IN", "CNAME"], "{record}");
@@ -64,7 +45,6 @@ fn answers_contain_hostnames_in_cname_mode() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn hostnames_are_resolved_to_addresses() {
     let resolver = start_resolver("lb CNAME lb-1\nlb-1 A 104.197.74.78\nlb-1 A 104.197.74.79\ninside A 10.1.2.3\n");
     let demo = demo_with_resolver(&resolver);
@@ -94,11 +74,11 @@ fn hostnames_are_resolved_to_addresses() {
 
     // The records change.
     let zone = resolver.demo.path().join("zones/elb.test.zone");
-    fs::write(&zone, format!("{ZONE}lb A 104.197.74.80\n")).expect("the test directory is writable");
+    fs::write(&zone, format!("{RESOLVER_ZONE}lb A 104.197.74.80\n")).expect("the test directory is writable");
     resolver.process.signal(Signal::HUP);
     wait_for_addresses(&[one, "104.197.74.80", three]);
     // The last address of a hostname stays when the name disappears.
-    fs::write(&zone, ZONE).expect("the test directory is writable");
+    fs::write(&zone, RESOLVER_ZONE).expect("the test directory is writable");
     resolver.process.signal(Signal::HUP);
     wait_for("a warning is logged", DEADLINE, || {
         server.find_log_line(&["lb.elb.test", "cannot be resolved", "ipv4", "previous_addresses=1"])
@@ -111,7 +91,7 @@ fn hostnames_are_resolved_to_addresses() {
 
     // The rules for external addresses also apply to resolved ones. A load balancer can have hostnames and
     // addresses.
-    fs::write(&zone, format!("{ZONE}inside A 10.1.2.3\nmixed A 104.197.74.81\n"))
+    fs::write(&zone, format!("{RESOLVER_ZONE}inside A 10.1.2.3\nmixed A 104.197.74.81\n"))
         .expect("the test directory is writable");
     resolver.process.signal(Signal::HUP);
     write_ingress("- hostname: inside.elb.test\n    - hostname: mixed.elb.test\n    - ip: 104.197.74.90\n");

@@ -2,9 +2,9 @@
 
 use std::fs;
 
+use signpost_testkit::demo::{Demo, run};
+
 use super::invalid_manifests;
-use super::server::Demo;
-use super::startup::run;
 
 fn check(demo: &Demo) -> (Option<i32>, String) {
     let output = run(demo.path(), &[], &["check", "--config", "config/demo.yaml"]);

@@ -1,20 +1,19 @@
 //! Conventions that all commands share: the default file, JSON, and commands in messages. Also `signpost reload`.
 
-use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
-use std::thread;
+use std::{fs, thread};
 
 use serde_json::{Value, json};
 use signpost::report::reloads::{ProcessIdentity, ReloadStatus};
-
-use super::server::{Demo, DemoServer, EXTERNAL, PROGRAM, SERVICE, ZONE};
+use signpost_testkit::demo::{Demo, DemoServer, EXTERNAL, SERVICE};
+use signpost_testkit::signpost::{ZONE, program};
 
 /// Runs a line as a shell would. Returns its standard output, or all output if it fails.
 fn shell(directory: &Path, line: &str) -> Result<String, String> {
-    let line = line.replacen("signpost", PROGRAM, 1);
+    let line = line.replacen("signpost", program(), 1);
     let output = Command::new("sh").args(["-c", &line]).current_dir(directory).output().expect("the shell runs");
     let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("UTF-8"));
     if output.status.success() { Ok(stdout) } else { Err(stdout + &stderr) }

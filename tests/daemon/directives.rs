@@ -3,80 +3,13 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use signpost_testkit::dig::{Dig, third_octets};
-use signpost_testkit::signpost::{MemberSource, Setup, Signpost, ZONE, http_get, metric};
+use signpost_testkit::fixtures::directives::{DirectiveTestBed, EFFECT_TIMEOUT};
+use signpost_testkit::signpost::{ZONE, http_get, metric};
 use signpost_testkit::{assert_holds, check_equal, wait_for};
 
-/// Time in which answers must show the effect of a command, even on a busy machine.
-const EFFECT_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Signpost with three clusters of manifests.
-struct DirectiveTestBed {
-    signpost: Signpost,
-    directory: tempfile::TempDir,
-}
-
-impl DirectiveTestBed {
-    /// Starts three clusters with the services `n/web` and `n/shop`.
-    fn new() -> DirectiveTestBed {
-        let test_bed = DirectiveTestBed::with_setup(|_| {});
-        test_bed.expect_clusters("web", &[1, 2, 3]);
-        test_bed
-    }
-
-    fn with_setup(change: impl FnOnce(&mut Setup)) -> DirectiveTestBed {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let source = |cluster: usize| {
-            let manifests = directory.path().join(format!("cluster-{cluster}"));
-            fs::create_dir(&manifests).expect("the directory is writable");
-            let service = |name: &str, last: u8| {
-                format!(
-                    "---\n{{apiVersion: v1, kind: Service, metadata: {{name: {name}, namespace: n}}, spec: {{type: LoadBalancer, \
-                     clusterIP: 10.{cluster}.0.{last}, ports: [{{name: http, port: 80}}]}}, status: {{loadBalancer: {{ingress: \
-                     [{{ip: 104.16.{cluster}.{last}}}]}}}}}}\n"
-                )
-            };
-            fs::write(manifests.join("all.yaml"), service("web", 1) + &service("shop", 2))
-                .expect("the directory is writable");
-            MemberSource::Manifests(manifests)
-        };
-        let mut setup = Setup::new([1, 2, 3].map(source).into());
-        change(&mut setup);
-        DirectiveTestBed { signpost: Signpost::start(&setup), directory }
-    }
-
-    fn answered_clusters(&self, name: &str) -> Result<BTreeSet<u8>, String> {
-        let dig = Dig::at(self.signpost.ports.external);
-        Ok(third_octets(&dig.addresses(&format!("{name}.n.{ZONE}"), "A")?))
-    }
-
-    /// Waits until answers contain exactly these clusters, and returns the time that it took.
-    fn expect_clusters(&self, name: &str, clusters: &[u8]) -> Duration {
-        let (expected, start): (BTreeSet<u8>, _) = (clusters.iter().copied().collect(), Instant::now());
-        wait_for(&format!("{name}: {clusters:?}"), EFFECT_TIMEOUT, || {
-            check_equal(self.answered_clusters(name)?, expected.clone())
-        });
-        start.elapsed()
-    }
-
-    fn ttls(&self, name: &str) -> Result<Vec<String>, String> {
-        Ok(Dig::at(self.signpost.ports.external).query(&format!("{name}.n.{ZONE}"), "A")?.ttls())
-    }
-
-    fn explain(&self, name: &str) -> Result<String, String> {
-        http_get(self.signpost.ports.admin, &format!("/explain?name={name}.n.{ZONE}"))
-            .map_err(|error| error.to_string())
-    }
-
-    fn run_command(&self, words: &[&str]) {
-        self.signpost.run_command(words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
-    }
-}
-
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_drained_cluster_is_omitted_until_the_directive_is_deleted() {
     let test_bed = DirectiveTestBed::new();
     test_bed.run_command(&["drain", "cluster-2/n/web", "--reason", "a new rack"]);
@@ -173,40 +106,6 @@ fn check_drain_in_commands(test_bed: &DirectiveTestBed) {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
-fn a_drain_can_start_later_end_by_itself_and_shift_traffic_slowly() {
-    let test_bed = DirectiveTestBed::new();
-    // The drain starts in two minutes, before the normal TTL of 180 s ends. New answers therefore have a
-    // short TTL.
-    test_bed.run_command(&["drain", "cluster-2/n/web", "--from", "2m", "--until", "1h"]);
-    wait_for("a short TTL", EFFECT_TIMEOUT, || check_equal(test_bed.ttls("web")?, vec!["5".to_owned(); 3]));
-    assert_eq!(test_bed.answered_clusters("web"), Ok(BTreeSet::from([1, 2, 3])), "the drain has not started");
-    // A new directive replaces the previous one and ends by itself.
-    test_bed.run_command(&["drain", "cluster-2/n/web", "--until", "6s"]);
-    test_bed.expect_clusters("web", &[1, 3]);
-    test_bed.expect_clusters("web", &[1, 2, 3]);
-    let explained = test_bed.explain("web").expect("an explanation");
-    assert!(explained.contains("\"phase\": \"over\""), "{explained}");
-    // A slow drain omits no cluster at first, but the drained one comes first less and less often.
-    test_bed.run_command(&["drain", "cluster-2/n/web", "--over", "10s"]);
-    wait_for("shifting", EFFECT_TIMEOUT, || match test_bed.explain("web")? {
-        explained if explained.contains("\"phase\": \"shifting\"") => Ok(()),
-        explained => Err(explained),
-    });
-    assert_eq!(test_bed.answered_clusters("web"), Ok(BTreeSet::from([1, 2, 3])));
-    test_bed.expect_clusters("web", &[1, 3]);
-    // A whole cluster can be drained slowly, too.
-    test_bed.run_command(&["undrain", "cluster-2/n/web"]);
-    test_bed.run_command(&["drain", "cluster-3", "--over", "10s"]);
-    wait_for("shifting", EFFECT_TIMEOUT, || match test_bed.explain("shop")? {
-        explained if explained.contains("\"shedPercent\": 5") || explained.contains("\"shedPercent\": 6") => Ok(()),
-        explained => Err(explained),
-    });
-    test_bed.expect_clusters("shop", &[1, 2]);
-}
-
-#[test]
-#[ignore = "needs dig: run `make test`"]
 fn an_invalid_command_or_file_is_rejected_with_its_reason() {
     let test_bed = DirectiveTestBed::new();
     let service = |name: &str, kind: &str| {
@@ -257,7 +156,6 @@ fn an_invalid_command_or_file_is_rejected_with_its_reason() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_directive_without_a_server_needs_an_option() {
     let test_bed = DirectiveTestBed::new();
     let config = test_bed.signpost.config();
@@ -284,7 +182,6 @@ fn a_directive_without_a_server_needs_an_option() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn only_a_scheduled_directive_waits_for_the_clock() {
     let test_bed = DirectiveTestBed::new();
     // Writes a drain of cluster-N as a command does whose clock is a thousand years ahead.

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use signpost_testkit::demo::{DEADLINE, Demo, DemoServer, EXTERNAL, INTERNAL, SERVICE, run, service};
+use signpost_testkit::signpost::ZONE;
 use signpost_testkit::{application, check_equal, wait_for};
-
-use super::server::{DEADLINE, Demo, DemoServer, EXTERNAL, INTERNAL, SERVICE, ZONE, service};
-use super::startup::run;
 
 /// Returns the exit code, the standard output and the standard error.
 fn explain(server: &DemoServer, arguments: &[&str]) -> (Option<i32>, String, String) {

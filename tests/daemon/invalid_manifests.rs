@@ -3,10 +3,10 @@
 
 use std::fs;
 
+use signpost_testkit::demo::{DEADLINE, DemoServer, EXTERNAL, SERVICE, service};
 use signpost_testkit::dig::sorted_addresses;
+use signpost_testkit::signpost::ZONE;
 use signpost_testkit::{check_equal, wait_for};
-
-use super::server::{DEADLINE, DemoServer, EXTERNAL, SERVICE, ZONE, service};
 
 pub struct InvalidManifest {
     pub description: &'static str,
@@ -72,7 +72,6 @@ pub fn all() -> Vec<InvalidManifest> {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn an_invalid_manifest_is_logged_and_counted_and_keeps_its_last_valid_state() {
     let server = DemoServer::demo();
     let file = server.demo.manifest(2, "victim.yaml");
@@ -137,7 +136,6 @@ fn wait_for_removal(server: &DemoServer, name: &str) {
 
 /// Other kinds in a directory of manifests cause one warning and have no effect.
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn objects_of_other_kinds_are_skipped() {
     let server = DemoServer::demo();
     let text = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: d, namespace: my-namespace}\n";

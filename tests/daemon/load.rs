@@ -2,10 +2,9 @@
 
 use std::fs;
 
+use signpost_testkit::demo::{DEADLINE, Demo, DemoServer, EXTERNAL, INTERNAL, SERVICE};
 use signpost_testkit::dig::sorted_addresses;
 use signpost_testkit::wait_for;
-
-use super::server::{DEADLINE, Demo, DemoServer, EXTERNAL, INTERNAL, SERVICE};
 
 /// Number of queries for one check. At first, 10 % of the answers are shed: the probability of seeing none is
 /// below one in a billion.
@@ -27,7 +26,6 @@ fn sheds_clients(server: &DemoServer) -> Result<bool, String> {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_cluster_with_full_load_sheds_some_of_its_clients() {
     let server = DemoServer::start(Demo::new(), &[]);
     assert_eq!(sheds_clients(&server), Ok(false));
@@ -62,7 +60,6 @@ fn a_cluster_with_full_load_sheds_some_of_its_clients() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn load_objects_shed_clients() {
     let server = DemoServer::start(Demo::new(), &[]);
     let path = server.demo.manifest(1, "load.yaml");

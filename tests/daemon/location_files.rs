@@ -8,11 +8,9 @@ use std::time::UNIX_EPOCH;
 use ipnet::IpNet;
 use rustix::process::Signal;
 use signpost_core::location::mmdb_writer as mmdb;
+use signpost_testkit::demo::{DEADLINE, Demo, DemoServer, EXTERNAL, SERVICE, run};
 use signpost_testkit::dig::sorted_addresses;
 use signpost_testkit::{check_equal, wait_for, web};
-
-use super::server::{DEADLINE, Demo, DemoServer, EXTERNAL, SERVICE};
-use super::startup::run;
 
 /// Clients in Iowa, near the first two clusters, and in Belgium, near the third one.
 const IOWA: &str = "192.0.2.0/24";
@@ -42,13 +40,12 @@ fn american_clusters() -> Vec<IpAddr> {
 /// Waits until a client in `subnet` gets exactly these addresses.
 fn wait_for_answer(server: &DemoServer, subnet: &str, expected: &[IpAddr]) {
     wait_for(&format!("clients in {subnet} get {expected:?}"), DEADLINE, || {
-        let seen = server.external().with(&format!("+subnet={subnet}")).address_set(SERVICE, "A")?;
+        let seen = server.external().with_subnet(subnet).address_set(SERVICE, "A")?;
         if seen == expected { Ok(()) } else { Err(format!("{seen:?}, not {expected:?}")) }
     });
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn measured_times_take_precedence_over_locations_and_are_reloaded() {
     let demo = demo();
     let file = demo.path().join("config/times");
@@ -56,9 +53,8 @@ fn measured_times_take_precedence_over_locations_and_are_reloaded() {
     write("192.0.2.0/23 cluster-1 90\n192.0.2.0/23 cluster-3 12.5\n");
     demo.edit_config("databases:", "latency: {file: times}, databases:");
     let server = DemoServer::start(demo, &[]);
-    let first = |subnet: &str| {
-        Ok::<_, String>(server.external().with(&format!("+subnet={subnet}")).addresses(SERVICE, "A")?[0].to_string())
-    };
+    let first =
+        |subnet: &str| Ok::<_, String>(server.external().with_subnet(subnet).addresses(SERVICE, "A")?[0].to_string());
     assert_eq!(first(IOWA), Ok(EXTERNAL[2].to_owned()));
     wait_for_answer(&server, BELGIUM, &sorted_addresses(&EXTERNAL[2..]));
     let output = run(server.demo.path(), &[], &["explain", "--config", "config/demo.yaml", "--subnet", IOWA, SERVICE]);
@@ -79,7 +75,6 @@ fn measured_times_take_precedence_over_locations_and_are_reloaded() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn location_files_are_reloaded_unless_one_is_unusable() {
     let server = DemoServer::start(demo(), &[]);
     let european_clusters = sorted_addresses(&EXTERNAL[2..]);
@@ -143,7 +138,6 @@ fn location_files_are_reloaded_unless_one_is_unusable() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn an_unusable_location_file_does_not_prevent_the_start() {
     let demo = demo();
     fs::write(demo.path().join("config/cities.mmdb"), "this is no database").expect("the test directory is writable");
@@ -168,7 +162,6 @@ fn an_unusable_location_file_does_not_prevent_the_start() {
 
 /// Databases with the layout of IPinfo Lite have countries, but no coordinates.
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_database_without_effect_causes_a_warning() {
     let demo = demo();
     let record = |country, number| {
@@ -202,7 +195,6 @@ fn a_database_without_effect_causes_a_warning() {
 
 /// A database that divides a /24 between Belgium and Iowa.
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn client_subnets_in_a_divided_network_get_the_order_of_most_addresses() {
     let demo = demo();
     fs::write(demo.path().join("config/cities.mmdb"), database("192.0.2.64/26", "192.0.2.0/26"))
@@ -268,7 +260,6 @@ fn an_explanation_names_the_prefix_and_the_source_of_a_location() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_database_is_downloaded_and_refreshed_and_survives_failed_downloads() {
     let (first, second, mut packed) = (database(IOWA, BELGIUM), database(BELGIUM, IOWA), Vec::new());
     flate2::read::GzEncoder::new(&first[..], flate2::Compression::fast()).read_to_end(&mut packed).expect("gzip");
@@ -284,7 +275,7 @@ fn a_database_is_downloaded_and_refreshed_and_survives_failed_downloads() {
     demo.edit_config("{places: []}", &format!("{{databases: [{{url: '{url}', file: cache/cities.mmdb}}]}}"));
     let file = demo.path().join("config/cache/cities.mmdb");
     let server = DemoServer::start(demo, &["--watch"]);
-    let answer = || server.external().with(&format!("+subnet={IOWA}")).address_set(SERVICE, "A");
+    let answer = || server.external().with_subnet(IOWA).address_set(SERVICE, "A");
     assert_eq!(answer(), Ok(american_clusters()), "the first answer has locations");
 
     fs::File::open(&file).and_then(|file| file.set_modified(UNIX_EPOCH)).expect("the file exists");

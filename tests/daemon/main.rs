@@ -1,4 +1,6 @@
 //! Tests of the running program and its commands. The clusters are manifests or scripted API servers.
+//!
+//! These tests need no root and no other programs than a shell and coreutils. tests/system has those that do.
 
 mod acme;
 mod balancer_names;
@@ -10,10 +12,7 @@ mod directives;
 mod dnssec;
 mod dump;
 mod explain;
-mod health;
-mod history;
 mod hosts;
-mod hosts_clients;
 mod invalid_manifests;
 mod load;
 mod location_files;
@@ -22,23 +21,10 @@ mod metrics;
 mod not_ready;
 mod peers;
 mod publish;
-mod rate_limit;
 mod reload;
-mod resolvers;
 mod restart;
-mod server;
 mod signals;
 mod snapshots;
 mod startup;
-mod status_page;
-mod system_calls;
-mod traffic;
 mod transports;
 mod views;
-mod xdp;
-
-#[test]
-#[ignore = "helper process of the other tests"]
-fn helper_backend() {
-    signpost_testkit::helper_process::run_backend();
-}

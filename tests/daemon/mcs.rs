@@ -3,15 +3,15 @@
 use std::fs;
 use std::process::Command;
 
-use signpost_testkit::dig::Dig;
+use signpost_testkit::client::DnsClient;
+use signpost_testkit::demo::{DEADLINE, Demo, DemoServer};
+use signpost_testkit::signpost::program;
 use signpost_testkit::{check_equal, wait_for};
-
-use super::server::{DEADLINE, Demo, DemoServer};
 
 const CART: &str = "cart.shop.svc.clusterset.local";
 
-fn data(dig: &Dig<'_>, name: &str, kind: &str) -> Result<Vec<String>, String> {
-    Ok(dig.query(name, kind)?.data())
+fn data(client: &DnsClient, name: &str, kind: &str) -> Result<Vec<String>, String> {
+    Ok(client.query(name, kind)?.data())
 }
 
 fn strings(list: &[&str]) -> Vec<String> {
@@ -19,22 +19,21 @@ fn strings(list: &[&str]) -> Vec<String> {
 }
 
 fn signpost(arguments: &[&str]) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_signpost")).args(arguments).output().expect("signpost can be run");
+    let output = Command::new(program()).args(arguments).output().expect("signpost can be run");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("the output is valid UTF-8")
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn clusterset_answers_match_the_readme_and_change_with_the_manifests() {
     let server = DemoServer::start(Demo::clusterset(), &[]);
     let (berlin, oregon) = (server.external(), server.internal());
     let own = strings(&["10.10.0.80", "104.198.20.80"]);
     assert_eq!(data(&berlin, CART, "A"), Ok(own.clone()));
     assert_eq!(data(&oregon, CART, "A"), Ok(strings(&["10.20.200.80"])));
-    for dig in [&berlin, &oregon] {
-        assert_eq!(data(dig, &format!("_http._tcp.{CART}"), "SRV"), Ok(vec![format!("0 256 80 {CART}.")]));
-        assert_eq!(data(dig, "dns-version.clusterset.local", "TXT"), Ok(strings(&["\"1.0.0\""])));
+    for client in [&berlin, &oregon] {
+        assert_eq!(data(client, &format!("_http._tcp.{CART}"), "SRV"), Ok(vec![format!("0 256 80 {CART}.")]));
+        assert_eq!(data(client, "dns-version.clusterset.local", "TXT"), Ok(strings(&["\"1.0.0\""])));
     }
     let config = server.demo.config().display().to_string();
     let explained = signpost(&["explain", "--config", &config, "--cluster", "oregon", CART]);

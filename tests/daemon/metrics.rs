@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use hickory_proto::rr::RecordType;
 use rustix::process::Signal;
+use signpost_testkit::demo::{DEADLINE, Demo, DemoServer, SERVICE, addresses, encode_query, send_query};
+use signpost_testkit::signpost::ZONE;
 use signpost_testkit::{check_equal, loopback, wait_for};
-
-use super::server::{DEADLINE, Demo, DemoServer, SERVICE, ZONE, addresses, encode_query, send_query};
 
 /// Returns queries with the label `rcode` under which each is counted.
 fn queries() -> [(String, RecordType, &'static str); 6] {

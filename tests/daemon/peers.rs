@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use signpost_testkit::dig::Dig;
+use signpost_testkit::client::DnsClient;
 use signpost_testkit::peers::PeerKeys;
 use signpost_testkit::proxy::PausableProxy;
 use signpost_testkit::scripted_api::{ApiRequest, ObjectKind, ScriptedApi, ScriptedFault};
@@ -91,7 +91,7 @@ fn put_service(api: &ScriptedApi, namespace: &str, octet: u8, is_ready: bool) {
 /// Returns the RCODE and the records of the answer for a name, or for the Service `web` in a namespace.
 fn answer(signpost: &Signpost, name: &str) -> Result<String, String> {
     let name = if name.contains('.') { name.to_owned() } else { format!("web.{name}.{ZONE}") };
-    let reply = Dig::at(signpost.ports.external).query(&name, "A")?;
+    let reply = DnsClient::at(signpost.ports.external).query(&name, "A")?;
     Ok(format!("{} {};", reply.status, reply.answer.join(";")))
 }
 
@@ -140,7 +140,6 @@ fn reconfigure(signpost: &Signpost, from: &str, to: &str) {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn keys_can_be_rotated_and_a_removed_or_unknown_one_gets_nothing() {
     let pair = Pair::new();
     let ((replica, reader), [first, second, third]) = (pair.both(|_| {}), [1, 2, 3].map(|n| pair.keys.public(n)));
@@ -171,7 +170,6 @@ fn keys_can_be_rotated_and_a_removed_or_unknown_one_gets_nothing() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_peer_with_the_name_of_another_cluster_gets_nothing_and_changes_nothing() {
     let pair = Pair::new();
     for (renamed, message) in [
@@ -187,7 +185,6 @@ fn a_peer_with_the_name_of_another_cluster_gets_nothing_and_changes_nothing() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn strangers_get_nothing_and_displace_no_stream() {
     let pair = Pair::new();
     let ((replica, address), reader) = (pair.replica_of(&pair.api, |_| {}), pair.reader(|_| {}));
@@ -206,7 +203,6 @@ fn strangers_get_nothing_and_displace_no_stream() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_replica_serves_only_what_it_has_listed_and_gives_way_if_it_loses_its_api_server() {
     let pair = Pair::new();
     pair.replica(pair.with_state("replica")).stop();
@@ -226,7 +222,6 @@ fn a_replica_serves_only_what_it_has_listed_and_gives_way_if_it_loses_its_api_se
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn older_data_never_replaces_newer_data_unless_a_backup_was_restored() {
     let pair = Pair::new();
     let (_replica, reader) = pair.both(|_| {});
@@ -251,7 +246,6 @@ fn older_data_never_replaces_newer_data_unless_a_backup_was_restored() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_second_cluster_with_the_key_is_refused_until_the_entry_changes() {
     let pair = Pair::new();
     let (_replica, reader) = (pair.replica(|_| {}), pair.reader(pair.with_state("reader")));
@@ -268,7 +262,6 @@ fn a_second_cluster_with_the_key_is_refused_until_the_entry_changes() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn instances_without_snapshots_do_not_wait_for_each_other() {
     let (pair, addresses) = (Pair::new(), [(); 2].map(|()| loopback(free_port())));
     let other = pair.runtime.block_on(ScriptedApi::start());
@@ -287,7 +280,6 @@ fn instances_without_snapshots_do_not_wait_for_each_other() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_sender_that_cannot_list_a_kind_deletes_nothing() {
     let (pair, kinds) = (Pair::new(), [ObjectKind::Ingress, ObjectKind::Directive]);
     let data = json!({"action": "drain", "service": "shop/other", "reason": "new rack"});
@@ -326,7 +318,6 @@ fn a_sender_that_cannot_list_a_kind_deletes_nothing() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_peer_takes_no_name_range_or_ttl_beyond_its_limits() {
     let pair = Pair::new();
     put_service(&pair.api, "bank", 2, true);
@@ -353,7 +344,6 @@ fn a_peer_takes_no_name_range_or_ttl_beyond_its_limits() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn mass_losses_and_the_location_reach_the_reader() {
     let (pair, namespaces) = (Pair::new(), Vec::from_iter((0..12).map(|n| format!("n{n}"))));
     pair.api.set_nodes(&[("eu-west-1", "eu-west-1a")]);
@@ -373,7 +363,6 @@ fn mass_losses_and_the_location_reach_the_reader() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn answers_equal_those_from_the_api_server_after_random_changes_and_cut_links() {
     let pair = Pair::new();
     let replicas = [(); 2].map(|()| pair.replica_of(&pair.api, |_| {}));
@@ -405,7 +394,6 @@ fn answers_equal_those_from_the_api_server_after_random_changes_and_cut_links() 
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_running_federation_moves_from_kubeconfigs_to_peers() {
     let (pair, address) = (Pair::new(), loopback(free_port()));
     let (file, [first, second]) = (pair.kubeconfig(&pair.api), [1, 2].map(|n| pair.keys.public(n)));

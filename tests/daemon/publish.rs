@@ -5,14 +5,13 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
+use signpost_testkit::demo::start_resolver;
+use signpost_testkit::signpost::program;
 use signpost_testkit::{loopback, repository};
-
-use super::balancer_names::start_resolver;
-use super::server::PROGRAM;
 
 /// Runs `signpost publish`. Returns its standard output, or its standard error if it fails.
 fn publish(config: &Path, options: &[&str]) -> Result<String, String> {
-    let output = Command::new(PROGRAM)
+    let output = Command::new(program())
         .arg("publish")
         .args(options)
         .arg("--config")

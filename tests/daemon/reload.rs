@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
-use signpost_testkit::dig::{Dig, sorted_addresses};
+use signpost_testkit::client::DnsClient;
+use signpost_testkit::dig::sorted_addresses;
 use signpost_testkit::scripted_api::{ApiRequest, ObjectKind, ScriptedApi};
 use signpost_testkit::signpost::{MemberSource, Setup, Signpost, ZONE};
 use signpost_testkit::{check_equal, wait_for};
@@ -62,9 +63,9 @@ impl ReloadTestBed {
     }
 
     fn expect_addresses(&self, addresses: &[&str]) {
-        let dig = Dig::at(self.signpost.ports.external);
+        let client = DnsClient::at(self.signpost.ports.external);
         wait_for(&format!("{addresses:?}"), DEADLINE, || {
-            check_equal(dig.address_set(&format!("web.n.{ZONE}"), "A")?, sorted_addresses(addresses))
+            check_equal(client.address_set(&format!("web.n.{ZONE}"), "A")?, sorted_addresses(addresses))
         });
     }
 
@@ -91,7 +92,6 @@ impl ReloadTestBed {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn directives_can_be_added_moved_and_removed() {
     let test_bed = ReloadTestBed::new();
     let drain = |namespace: &str| {
@@ -121,7 +121,6 @@ fn directives_can_be_added_moved_and_removed() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn changed_credentials_restart_their_source() {
     let test_bed = ReloadTestBed::new();
     let before = [test_bed.lists(0), test_bed.lists(1)];
@@ -147,7 +146,6 @@ fn changed_credentials_restart_their_source() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn limits_and_the_state_directory_take_effect() {
     let test_bed = ReloadTestBed::new();
     let state = test_bed.directory.path().join("state");

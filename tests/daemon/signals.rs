@@ -1,18 +1,20 @@
 //! Shutdown by SIGTERM and SIGINT, and reloads by SIGHUP.
 
-use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use hickory_proto::rr::RecordType;
 use rustix::process::Signal;
-use signpost_testkit::dig::{Dig, sorted_addresses};
+use signpost_testkit::client::DnsClient;
+use signpost_testkit::demo::{
+    APPLIED, DEADLINE, DemoServer, EXTERNAL, INTERNAL, SERVICE, addresses, encode_query, reload, send_query,
+};
+use signpost_testkit::dig::sorted_addresses;
+use signpost_testkit::signpost::ZONE;
 use signpost_testkit::{assert_holds, check_equal, free_port, loopback, wait_for};
-
-use super::server::{DEADLINE, DemoServer, EXTERNAL, INTERNAL, SERVICE, ZONE, encode_query, send_query};
 
 /// Number of unanswered queries when the signal arrives. They easily fit into a socket's buffer.
 const IN_FLIGHT: u16 = 100;
@@ -99,20 +101,9 @@ fn sigint_ends_the_server() {
     assert_eq!(status.code(), Some(0));
 }
 
-pub const APPLIED: &str = r#"signpost_config_reloads_total{result="applied"}"#;
 const REJECTED: &str = r#"signpost_config_reloads_total{result="rejected"}"#;
 
-pub fn reload(server: &DemoServer, counter: &str) {
-    let before = server.metric(counter);
-    server.process.signal(Signal::HUP);
-    wait_for("the reload is counted", DEADLINE, || {
-        server.process.check_running()?;
-        check_equal(server.metric(counter), before + 1.0)
-    });
-}
-
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn sighup_applies_a_new_configuration() {
     let server = DemoServer::demo();
     let demo = &server.demo;
@@ -175,7 +166,6 @@ fn sighup_applies_a_new_configuration() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn sighup_adds_changes_and_removes_listeners() {
     let server = DemoServer::demo();
     let demo = &server.demo;
@@ -183,16 +173,16 @@ fn sighup_adds_changes_and_removes_listeners() {
     let line = format!("\nlisteners:\n  - addresses: [\"127.0.0.1:{third}\"]\n    view: {{internal: cluster-2}}\n");
     demo.edit_config("\nlisteners:\n", &line);
     reload(&server, APPLIED);
-    let dig = Dig::at(loopback(third));
-    for dig in [dig.clone(), dig.clone().with("+tcp")] {
+    let client = DnsClient::at(loopback(third));
+    for client in [client, client.over_tcp()] {
         let want = ["10.8.14.62", EXTERNAL[0], EXTERNAL[2]].map(|a| a.parse().expect("an address"));
-        assert_eq!(dig.addresses(SERVICE, "A"), Ok(want.to_vec()));
+        assert_eq!(client.addresses(SERVICE, "A"), Ok(want.to_vec()));
     }
     // The address stays and its view changes.
     demo.edit_config("{internal: cluster-2}", "external");
     reload(&server, APPLIED);
-    for dig in [dig.clone(), dig.clone().with("+tcp")] {
-        assert_eq!(dig.address_set(SERVICE, "A"), Ok(sorted_addresses(&EXTERNAL)));
+    for client in [client, client.over_tcp()] {
+        assert_eq!(client.address_set(SERVICE, "A"), Ok(sorted_addresses(&EXTERNAL)));
     }
     demo.edit_config(&line.replace("{internal: cluster-2}", "external"), "\nlisteners:\n");
     reload(&server, APPLIED);
@@ -203,7 +193,6 @@ fn sighup_adds_changes_and_removes_listeners() {
 
 /// The wildcard address needs the port that the old listener still uses.
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn sighup_switches_between_one_address_and_the_wildcard() {
     let server = DemoServer::demo();
     let (port, demo) = (server.ports.internal, &server.demo);
@@ -211,16 +200,15 @@ fn sighup_switches_between_one_address_and_the_wildcard() {
     for (from, to) in [(&one, &all), (&all, &one)] {
         demo.edit_config(from, to);
         reload(&server, APPLIED);
-        for dig in [server.internal(), server.internal().with("+tcp")] {
+        for client in [server.internal(), server.internal().over_tcp()] {
             let want = INTERNAL.map(|a| a.parse().expect("an address")).to_vec();
-            assert_eq!(dig.addresses(SERVICE, "A"), Ok(want), "{to}");
+            assert_eq!(client.addresses(SERVICE, "A"), Ok(want), "{to}");
         }
     }
 }
 
 /// A reload restarts sources. They must keep the last valid objects of a file that has become invalid.
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn sighup_keeps_the_last_valid_state_of_a_broken_manifest() {
     let server = DemoServer::demo();
     let path = server.demo.manifest(2, "my-service.yaml");
@@ -260,7 +248,6 @@ fn sighup_warns_of_settings_that_need_a_restart() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn many_sighups_in_a_row_are_handled() {
     let server = DemoServer::demo();
     for _ in 0..20 {
@@ -286,7 +273,6 @@ fn wait_for_last_reload(server: &DemoServer) {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn sighup_rejects_an_invalid_configuration() {
     let server = DemoServer::demo();
     let valid = server.demo.read_config();
@@ -346,7 +332,7 @@ fn sighup_under_load_loses_no_query() {
         want.sort();
         while !stop.load(Ordering::Relaxed) {
             let answer = send_query(loopback(port), SERVICE, RecordType::A).expect("no query is lost");
-            assert_eq!(super::server::addresses(&answer), want);
+            assert_eq!(addresses(&answer), want);
             answered.fetch_add(1, Ordering::Relaxed);
         }
     };

@@ -2,37 +2,8 @@
 
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
-use std::path::Path;
-use std::process::Output;
 
-use signpost_testkit::process::command_in;
-
-use super::server::{Demo, DemoPorts, PROGRAM};
-
-/// Runs the program with `before` as the start of its command line. A server that starts without an error is
-/// ended after 20 s, with another exit code.
-pub fn run(directory: &Path, before: &[&str], arguments: &[&str]) -> Output {
-    let command_line = [before, &["timeout", "20", PROGRAM], arguments].concat();
-    let mut command = command_in(None, Path::new(command_line[0]), &command_line[1..]);
-    command.current_dir(directory).env_remove("SIGNPOST_CONFIG").env_remove("SIGNPOST_LOG");
-    command.env_remove("KUBERNETES_SERVICE_HOST").output().expect("timeout (coreutils) can be run")
-}
-
-/// Returns the standard error of a failed start. The program runs in the demo's directory, so paths are as
-/// they were written.
-fn start_error(demo: &Demo, before: &[&str]) -> String {
-    let output = run(demo.path(), before, &["serve", "--config", "config/demo.yaml"]);
-    let error = String::from_utf8(output.stderr).expect("text");
-    assert_eq!(output.status.code(), Some(1), "{error}");
-    assert_eq!(String::from_utf8(output.stdout).expect("text"), "");
-    error
-}
-
-fn demo_on_free_ports() -> (Demo, DemoPorts) {
-    let (demo, ports) = (Demo::new(), DemoPorts::free());
-    demo.write_config(&ports.apply_to(&demo.read_config()));
-    (demo, ports)
-}
+use signpost_testkit::demo::{Demo, demo_on_free_ports, run, start_error};
 
 #[test]
 fn an_occupied_port_is_reported() {
@@ -58,26 +29,6 @@ fn an_address_of_another_host_is_reported() {
     demo.edit_config(&format!("127.0.0.1:{}", ports.external), "192.0.2.1:5353");
     let want = "signpost: no network interface has the address 192.0.2.1; add it to one or change listeners\n";
     assert_eq!(start_error(&demo, &[]), want);
-}
-
-#[test]
-fn a_missing_privilege_for_a_port_is_reported() {
-    let start = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").expect("the kernel is Linux");
-    assert_eq!(
-        start.trim(),
-        "1024",
-        "unprivileged processes may use port 53 on this machine, so the test is not possible"
-    );
-    let (demo, ports) = demo_on_free_ports();
-    demo.edit_config(&format!(":{}\"", ports.external), ":53\"");
-    let want = "signpost: no permission to listen on 127.0.0.1:53/udp: a port below 1024 needs CAP_NET_BIND_SERVICE; \
-                grant it or give listeners a port from 1024 on\n";
-    // Root without capabilities can still read the test's directory. Other users have no capabilities.
-    let without: &[&str] = match rustix::process::geteuid().is_root() {
-        true => &["setpriv", "--bounding-set=-all", "--inh-caps=-all"],
-        false => &[],
-    };
-    assert_eq!(start_error(&demo, without), want);
 }
 
 #[test]

@@ -1,126 +1,31 @@
 //! DNS over TLS, HTTPS and QUIC: client certificates, rotation, limits and reload.
 
 mod client;
-mod programs;
 
 use std::fs;
-use std::net::{SocketAddr, TcpStream, UdpSocket};
-use std::os::unix::fs::symlink;
-use std::path::PathBuf;
+use std::net::{TcpStream, UdpSocket};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use hickory_proto::op::{Message, OpCode, ResponseCode};
 use hickory_proto::rr::RecordType;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 use signpost_core::dns::wire::LOCAL_PROXY_HEADER;
-use signpost_testkit::{check_equal, free_port, loopback, wait_for};
+use signpost_testkit::demo::{APPLIED, DEADLINE, DemoServer, SERVICE, encode_query, reload};
+use signpost_testkit::fixtures::encrypted::{
+    BY_CERTIFICATE, CLUSTERS, EncryptedServer, OWN_ADDRESSES, PUBLIC, TRANSPORTS, demo, issue_certificates, mount,
+    start_behind,
+};
+use signpost_testkit::signpost::{ZONE, program};
+use signpost_testkit::{check_equal, wait_for};
 
 use self::client::Client;
-use super::server::{DEADLINE, Demo, DemoServer, PROGRAM, SERVICE, ZONE, encode_query};
-use super::signals::{APPLIED, reload};
 
-const TRANSPORTS: [&str; 3] = ["tls", "https", "quic"];
-const SERVER_NAME: &str = "dns.example.com";
-/// Cluster IPs of the demo's service in cluster-1 and cluster-2.
-const OWN_ADDRESSES: [&str; 2] = ["10.0.153.185", "10.8.14.62"];
-const CLUSTERS: [&str; 2] = [
-    "  - {name: cluster-1, manifests: demo/cluster-1, region: r}\n",
-    "  - {name: cluster-2, manifests: demo/cluster-2, region: r}\n",
-];
-/// Keys of a listener for all clients, and of one that selects the cluster by the client's certificate.
-const PUBLIC: &str = "tls: {certificate: tls/server.crt, key: tls/server.key}";
-const BY_CERTIFICATE: &str =
-    "view: byCertificate, tls: {certificate: tls/server.crt, key: tls/server.key, clientCa: tls/ca.crt}";
 const REJECTED: &str = "signpost_certificate_files_rejected";
 
-/// Creates the directory `version` with a new authority and its certificates. Returns its path.
-fn issue_certificates(demo: &Demo, version: &str) -> PathBuf {
-    let directory = demo.path().join("config").join(version);
-    fs::create_dir(&directory).unwrap();
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    authority.distinguished_name.push(DnType::CommonName, version);
-    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
-    fs::write(directory.join("ca.crt"), pem("CERTIFICATE", authority.der())).unwrap();
-    for (file, names) in [
-        ("server", SERVER_NAME),
-        ("cluster-1", "cluster-1"),
-        ("cluster-2", "coredns.example.com cluster-2"),
-        ("both", "cluster-1 cluster-2"),
-        ("unknown", "cluster-1.example.com cluster-9"),
-        ("expired", "cluster-1"),
-    ] {
-        let mut subject = CertificateParams::new(names.split(' ').map(String::from).collect::<Vec<_>>()).unwrap();
-        subject.not_after = date_time_ymd(if file == "expired" { 2020 } else { 2100 }, 1, 1);
-        let key = KeyPair::generate().unwrap();
-        let certificate = subject.signed_by(&key, &authority).unwrap();
-        fs::write(directory.join(format!("{file}.crt")), pem("CERTIFICATE", certificate.der())).unwrap();
-        fs::write(directory.join(format!("{file}.key")), pem("PRIVATE KEY", &key.serialize_der())).unwrap();
-    }
-    directory
-}
-
-fn pem(label: &str, der: &[u8]) -> String {
-    use base64::prelude::{BASE64_STANDARD, Engine};
-    let lines: Vec<String> = der.chunks(48).map(|line| BASE64_STANDARD.encode(line)).collect();
-    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
-}
-
-/// Replaces the link to the certificates at once, as the kubelet does.
-fn mount(demo: &Demo, version: &str) {
-    let link = demo.path().join("config/new");
-    symlink(version, &link).and_then(|()| fs::rename(&link, link.with_file_name("tls"))).unwrap();
-}
-
-/// Returns a demo with one listener for each transport, and their addresses. TLS and QUIC have the same one.
-fn demo(keys: &str, sections: &str) -> (Demo, [SocketAddr; 3]) {
-    let (demo, shared) = (Demo::new(), free_port());
-    let addresses = [shared, free_port(), shared].map(loopback);
-    let listener = |(transport, address)| format!("  - {{addresses: ['{address}'], transport: {transport}, {keys}}}\n");
-    let listeners: String = TRANSPORTS.iter().zip(addresses).map(listener).collect();
-    demo.write_config(&format!(
-        "zones: [{{name: {ZONE}, schema: federation}}]\nadmin: {{address: \"127.0.0.1:8055\"}}\n\
-         clusters:\n{}listeners:\n{listeners}{sections}",
-        CLUSTERS.concat()
-    ));
-    issue_certificates(&demo, "first");
-    mount(&demo, "first");
-    (demo, addresses)
-}
-
-struct Server {
-    signpost: DemoServer,
-    addresses: [SocketAddr; 3],
-}
-
-impl Server {
-    fn start(keys: &str, sections: &str) -> Server {
-        let (demo, addresses) = demo(keys, sections);
-        Server { signpost: DemoServer::start(demo, &[]), addresses }
-    }
-
-    fn path(&self, file: &str) -> PathBuf {
-        self.signpost.demo.path().join("config").join(file)
-    }
-
-    fn address(&self, transport: &str) -> SocketAddr {
-        self.addresses[TRANSPORTS.iter().position(|known| *known == transport).unwrap()]
-    }
-
-    /// Connects with the certificate `own`, such as `first/cluster-1`. It trusts the authority in the directory `trusted`.
-    fn connect(&self, transport: &str, trusted: &str, own: Option<&str>) -> Result<Client, String> {
-        let config = client::config(transport, &self.path(trusted), own.map(|own| self.path(own)));
-        Client::connect(transport, self.address(transport), config, &[])
-    }
-
-    fn closed(&self, cause: &str) -> f64 {
-        self.signpost.metric(&format!("signpost_tcp_connections_closed_total{{cause=\"{cause}\"}}"))
-    }
-
-    fn wait_for_closed(&self, cause: &str, count: usize) {
-        wait_for(cause, DEADLINE, || check_equal(self.closed(cause), count as f64));
-    }
+/// Connects with the certificate `own`, such as `first/cluster-1`. It trusts the authority in the directory `trusted`.
+fn connect(server: &EncryptedServer, transport: &str, trusted: &str, own: Option<&str>) -> Result<Client, String> {
+    let config = client::config(transport, &server.path(trusted), own.map(|own| server.path(own)));
+    Client::connect(transport, server.address(transport), config, &[])
 }
 
 fn first_address(client: &mut Client) -> Result<String, String> {
@@ -134,7 +39,7 @@ fn query_once(client: Result<Client, String>) -> Result<String, String> {
 
 #[test]
 fn only_the_certificate_of_one_cluster_gets_answers() {
-    let server = Server::start(BY_CERTIFICATE, "");
+    let server = EncryptedServer::start(BY_CERTIFICATE, "");
     issue_certificates(&server.signpost.demo, "foreign");
     for transport in TRANSPORTS {
         for (own, address) in ["first/cluster-1", "first/cluster-2"].into_iter().zip(OWN_ADDRESSES) {
@@ -146,7 +51,7 @@ fn only_the_certificate_of_one_cluster_gets_answers() {
             }
         }
         for own in [None, Some("foreign/cluster-1"), Some("first/expired"), Some("first/unknown"), Some("first/both")] {
-            let result = query_once(server.connect(transport, "first", own));
+            let result = query_once(connect(&server, transport, "first", own));
             assert!(result.is_err(), "{transport} {own:?}: {result:?}");
         }
         let labels = format!("rcode=\"NOERROR\",transport=\"{transport}\",view=\"internal\",zone=\"{ZONE}.\"");
@@ -158,8 +63,9 @@ fn only_the_certificate_of_one_cluster_gets_answers() {
 
 #[test]
 fn open_connections_keep_their_cluster_when_a_reload_changes_its_number() {
-    let server = Server::start(BY_CERTIFICATE, "");
-    let mut clients = TRANSPORTS.map(|transport| server.connect(transport, "first", Some("first/cluster-1")).unwrap());
+    let server = EncryptedServer::start(BY_CERTIFICATE, "");
+    let mut clients =
+        TRANSPORTS.map(|transport| connect(&server, transport, "first", Some("first/cluster-1")).unwrap());
     let mut answers = || clients.each_mut().map(|client| first_address(client).unwrap());
     assert_eq!(answers(), [OWN_ADDRESSES[0]; 3]);
     server.signpost.demo.edit_config(&CLUSTERS.concat(), &[CLUSTERS[1], CLUSTERS[0]].concat());
@@ -173,20 +79,20 @@ fn open_connections_keep_their_cluster_when_a_reload_changes_its_number() {
 
 #[test]
 fn a_reload_restarts_listeners_that_have_open_connections() {
-    let server = Server::start(PUBLIC, "");
-    let mut clients = TRANSPORTS.map(|transport| server.connect(transport, "first", None).unwrap());
+    let server = EncryptedServer::start(PUBLIC, "");
+    let mut clients = TRANSPORTS.map(|transport| connect(&server, transport, "first", None).unwrap());
     assert!(clients.iter_mut().all(|client| first_address(client).unwrap().starts_with("104.")));
     server.signpost.demo.edit_config(PUBLIC, &format!("view: {{internal: cluster-2}}, {PUBLIC}"));
     reload(&server.signpost, APPLIED);
     for (transport, old) in TRANSPORTS.into_iter().zip(&mut clients) {
         assert!(first_address(old).is_err(), "{transport}");
-        assert_eq!(query_once(server.connect(transport, "first", None)).as_deref(), Ok(OWN_ADDRESSES[1]));
+        assert_eq!(query_once(connect(&server, transport, "first", None)).as_deref(), Ok(OWN_ADDRESSES[1]));
     }
 }
 
 #[test]
 fn changed_certificates_are_used_without_a_signal_unless_they_are_invalid() {
-    let server = Server::start(BY_CERTIFICATE, "");
+    let server = EncryptedServer::start(BY_CERTIFICATE, "");
     let (signpost, demo) = (&server.signpost, &server.signpost.demo);
     let expiry = format!(
         "signpost_certificate_expiry_timestamp_seconds{{file=\"{}\"}}",
@@ -213,9 +119,9 @@ fn changed_certificates_are_used_without_a_signal_unless_they_are_invalid() {
     mount(demo, "second");
     for transport in TRANSPORTS {
         wait_for("the new certificate", DEADLINE, || {
-            query_once(server.connect(transport, "second", Some("second/cluster-1")))
+            query_once(connect(&server, transport, "second", Some("second/cluster-1")))
         });
-        assert!(query_once(server.connect(transport, "second", Some("first/cluster-1"))).is_err());
+        assert!(query_once(connect(&server, transport, "second", Some("first/cluster-1"))).is_err());
     }
     assert_eq!(query_as_before(), 0, "sessions from the old authority are not resumed");
     assert_eq!(signpost.metric(REJECTED), 0.0);
@@ -239,7 +145,7 @@ fn invalid_files_stop_the_start_and_fail_the_check() {
             fs::copy(path.with_file_name(other), &path).unwrap();
         }
         for command in ["check", "serve"] {
-            let output = Command::new(PROGRAM).args([command, "--config"]).arg(demo.config()).output().unwrap();
+            let output = Command::new(program()).args([command, "--config"]).arg(demo.config()).output().unwrap();
             let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
             assert!(!output.status.success() && text.contains(&format!("{}: {problem}", path.display())), "{text}");
         }
@@ -248,11 +154,11 @@ fn invalid_files_stop_the_start_and_fail_the_check() {
 
 #[test]
 fn all_transports_close_idle_connections_and_unfinished_handshakes() {
-    let server = Server::start(PUBLIC, "limits: {tcpIdle: 1s}\n");
+    let server = EncryptedServer::start(PUBLIC, "limits: {tcpIdle: 1s}\n");
     let _silent = ["tls", "https"].map(|transport| TcpStream::connect(server.address(transport)).unwrap());
-    let _without_query = server.connect("quic", "first", None).unwrap();
+    let _without_query = connect(&server, "quic", "first", None).unwrap();
     let start = Instant::now();
-    let mut clients = TRANSPORTS.map(|transport| server.connect(transport, "first", None).unwrap());
+    let mut clients = TRANSPORTS.map(|transport| connect(&server, transport, "first", None).unwrap());
     assert!(clients.iter_mut().all(|client| first_address(client).is_ok()));
     server.wait_for_closed("idle", 3);
     assert!(start.elapsed() >= Duration::from_secs(1));
@@ -262,11 +168,11 @@ fn all_transports_close_idle_connections_and_unfinished_handshakes() {
 
 #[test]
 fn all_transports_share_the_connection_limits() {
-    let server = Server::start(PUBLIC, "limits: {tcpConnectionsPerClient: 3, tcpIdle: 1h}\n");
-    let mut clients = TRANSPORTS.map(|transport| server.connect(transport, "first", None).unwrap());
+    let server = EncryptedServer::start(PUBLIC, "limits: {tcpConnectionsPerClient: 3, tcpIdle: 1h}\n");
+    let mut clients = TRANSPORTS.map(|transport| connect(&server, transport, "first", None).unwrap());
     assert!(clients.iter_mut().all(|client| first_address(client).is_ok()));
     for transport in TRANSPORTS {
-        assert!(query_once(server.connect(transport, "first", None)).is_err(), "{transport}");
+        assert!(query_once(connect(&server, transport, "first", None)).is_err(), "{transport}");
     }
     assert!(server.closed("client_limit") >= 3.0);
     assert!(clients.iter_mut().all(|client| first_address(client).is_ok()));
@@ -274,21 +180,13 @@ fn all_transports_share_the_connection_limits() {
 
 #[test]
 fn strangers_cannot_evict_the_connections_of_clusters() {
-    let server = Server::start(BY_CERTIFICATE, "limits: {tcpConnections: 8}\n");
-    let mut clients = TRANSPORTS.map(|transport| server.connect(transport, "first", Some("first/cluster-1")).unwrap());
+    let server = EncryptedServer::start(BY_CERTIFICATE, "limits: {tcpConnections: 8}\n");
+    let mut clients =
+        TRANSPORTS.map(|transport| connect(&server, transport, "first", Some("first/cluster-1")).unwrap());
     assert!(clients.iter_mut().all(|client| first_address(client).is_ok()));
     let _strangers = [(); 12].map(|()| TcpStream::connect(server.address("tls")).unwrap());
     server.wait_for_closed("evicted", 4);
     assert!(clients.iter_mut().all(|client| first_address(client).is_ok()));
-}
-
-/// Starts a server that trusts one proxy. The clients in 127.2.0.0/16 belong to cluster-2.
-fn start_behind(proxy: &str) -> Server {
-    let keys = format!("view: bySource, proxyProtocol: [{proxy}/32]");
-    let (demo, addresses) = demo(&format!("{keys}, {PUBLIC}"), "");
-    demo.edit_config(&format!("quic, {keys}"), "quic");
-    demo.edit_config("name: cluster-2,", "name: cluster-2, clientCidrs: [127.2.0.0/16],");
-    Server { signpost: DemoServer::start(demo, &[]), addresses }
 }
 
 #[test]
@@ -296,7 +194,7 @@ fn a_proxy_sends_one_header_before_or_after_the_handshake() {
     let (server, distrustful) = (start_behind("127.0.0.1"), start_behind("127.0.0.10"));
     let header = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\x7f\x02\0\x01\x7f\0\0\x01\x30\x39\x03\x55";
     for transport in ["tls", "https"] {
-        let query = |server: &Server, headers: [&[u8]; 2]| {
+        let query = |server: &EncryptedServer, headers: [&[u8]; 2]| {
             let config = client::config(transport, &server.path("first"), None);
             query_once(Client::connect_with(transport, server.address(transport), config, headers))
         };
@@ -315,7 +213,7 @@ fn a_proxy_sends_one_header_before_or_after_the_handshake() {
 
 #[test]
 fn http2_needs_no_alpn() {
-    let server = Server::start(PUBLIC, "");
+    let server = EncryptedServer::start(PUBLIC, "");
     let without_alpn = client::config("tls", &server.path("first"), None);
     query_once(Client::connect("https", server.address("https"), without_alpn, &[])).unwrap();
 }
@@ -323,7 +221,7 @@ fn http2_needs_no_alpn() {
 #[test]
 fn a_connection_carries_many_queries() {
     let (demo, addresses) = demo(PUBLIC, "");
-    let server = Server { signpost: DemoServer::start(demo, &[]), addresses };
+    let server = EncryptedServer { signpost: DemoServer::start(demo, &[]), addresses };
     let mut update = Message::from_vec(&encode_query(0, ZONE, RecordType::SOA)).unwrap();
     update.metadata.op_code = OpCode::Update;
     // Together, the queries exceed the limit of streams and the windows of flow control.
@@ -331,21 +229,21 @@ fn a_connection_carries_many_queries() {
     padded[11] = 1;
     padded.extend([&b"\0\0\x29\x04\xd0\0\0\0\0\x04\x04\0\x0c\x04\0"[..], &[0; 1024]].concat());
     for transport in TRANSPORTS {
-        let mut client = server.connect(transport, "first", None).unwrap();
+        let mut client = connect(&server, transport, "first", None).unwrap();
         for _ in 0..200 {
             assert_eq!(client.exchange(&padded).unwrap().answers.len(), 2, "{transport}");
         }
         let response = client.exchange(&update.to_vec().unwrap()).unwrap();
         assert_eq!(response.metadata.response_code, ResponseCode::NotImp, "{transport}");
     }
-    let result = server.connect("quic", "first", None).unwrap().exchange(&encode_query(1, SERVICE, RecordType::A));
+    let result = connect(&server, "quic", "first", None).unwrap().exchange(&encode_query(1, SERVICE, RecordType::A));
     assert!(result.is_err(), "QUIC needs the message ID 0");
 }
 
 #[test]
 fn a_quic_stream_without_an_answer_ends_with_an_error() {
-    let server = Server::start(PUBLIC, "");
-    let Client::Quic(connection) = server.connect("quic", "first", None).unwrap() else { unreachable!() };
+    let server = EncryptedServer::start(PUBLIC, "");
+    let Client::Quic(connection) = connect(&server, "quic", "first", None).unwrap() else { unreachable!() };
     let result = client::run(async {
         let (mut request, mut response) = connection.open_bi().await?;
         request.reset(3_u32.into())?;
@@ -356,9 +254,9 @@ fn a_quic_stream_without_an_answer_ends_with_an_error() {
 
 #[test]
 fn diagnose_reaches_encrypted_listeners() {
-    let server = Server::start(BY_CERTIFICATE, "");
+    let server = EncryptedServer::start(BY_CERTIFICATE, "");
     let output =
-        Command::new(PROGRAM).args(["diagnose", "--config"]).arg(server.signpost.demo.config()).output().unwrap();
+        Command::new(program()).args(["diagnose", "--config"]).arg(server.signpost.demo.config()).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     for transport in TRANSPORTS {
         let subject = format!("listener {transport}://{}", server.address(transport));

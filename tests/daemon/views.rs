@@ -1,19 +1,16 @@
 //! Views of listeners: their answers while reloads change the order of the clusters, and their limits.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use hickory_proto::op::Message;
 use hickory_proto::rr::RecordType;
+use signpost_testkit::demo::{APPLIED, DEADLINE, Demo, DemoServer, SERVICE, addresses, encode_query, reload};
 use signpost_testkit::{loopback, wait_for};
-
-use super::server::{DEADLINE, Demo, DemoServer, SERVICE, addresses, encode_query};
-use super::signals::{APPLIED, reload};
 
 const RELOADS: usize = 20;
 /// Number of unanswered queries to each listener, so that each reload happens during some answers.

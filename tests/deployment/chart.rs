@@ -15,7 +15,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
-use signpost_testkit::cluster::{Cluster, User, testbed_directory};
+use signpost_testkit::cluster::{Cluster, User, search_path, testbed_directory};
 use signpost_testkit::repository;
 
 /// Deadline for Kubernetes' controllers to process an object. It allows for a loaded machine.
@@ -34,9 +34,7 @@ fn project_path(path: &str) -> PathBuf {
 
 /// Runs a program of the test bed. Returns its output, or the error messages.
 fn run(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
-    let own = testbed_directory().join(program);
-    // `make testbed` does not build kubectl if the machine already has one.
-    let program = if own.is_file() { own } else { PathBuf::from(program) };
+    let program = testbed_directory().join(program);
     let mut child = Command::new(&program)
         .args(arguments)
         .current_dir(project_path(""))
@@ -98,7 +96,6 @@ fn comparable(text: &str) -> BTreeMap<(String, String), Value> {
 
 /// `signpost init` creates the objects of config/rbac.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_chart_has_the_accounts_and_roles_of_config_rbac() {
     let shipped = comparable(include_str!("../../config/rbac/rbac.yaml"));
     for variant in VARIANTS {
@@ -117,7 +114,6 @@ fn admitted(object: &Value, port: &str) -> Vec<Value> {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn only_the_monitoring_namespace_may_reach_the_admin_port() {
     let from = |names: &[&str]| -> Value {
         let selector = |name| json!({"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}});
@@ -144,7 +140,6 @@ fn only_the_monitoring_namespace_may_reach_the_admin_port() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn only_acme_clients_in_the_cluster_may_reach_the_port_for_updates() {
     assert!(!chart(PUBLIC).contains("acme"));
     let objects = comparable(
@@ -174,7 +169,6 @@ fn only_acme_clients_in_the_cluster_may_reach_the_port_for_updates() {
 
 /// The accounts for votes and directives may write ConfigMaps, whose names RBAC cannot limit.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn no_shipped_account_may_change_the_configuration() {
     for (variant, text) in VARIANTS.map(|variant| (variant, chart(variant))) {
         let objects = documents(&text);
@@ -194,7 +188,6 @@ fn no_shipped_account_may_change_the_configuration() {
 
 /// Permanent tokens are created on request only, and other clusters' instances cannot read registrations.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_manifests_contain_no_tokens_and_the_account_for_registrations_is_separate() {
     let is_token = |object: &Value| object["type"] == "kubernetes.io/service-account-token";
     for path in ["config/rbac", "config/rbac/registration", "config/rbac/federation", "config/rbac/publish"] {
@@ -265,7 +258,6 @@ fn comparable_federation(text: &str) -> BTreeMap<(String, String), Value> {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_federation_chart_matches_the_kustomize_base() {
     let (chart, mut base) = (comparable_federation(&federation_chart()), comparable_federation(&federation_base()));
     // A release cannot create its own namespace.
@@ -289,7 +281,6 @@ fn try_federation_part(set: &str) -> Result<String, String> {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_part_of_the_control_plane_has_one_pod_of_each_kind_and_exposes_only_the_peer_port() {
     let values = "part=cluster-5,parts.cluster-4=192.0.2.4,parts.cluster-5=2001:db8::5,\
                   etcd.peerService.loadBalancerSourceRanges={192.0.2.0/24}";
@@ -313,7 +304,6 @@ fn a_part_of_the_control_plane_has_one_pod_of_each_kind_and_exposes_only_the_pee
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn invalid_parts_are_rejected_with_a_reason() {
     for (set, reason) in [
         ("part=", "part: \"\" is not a key of `parts`; set one of cluster-1, cluster-2, cluster-3"),
@@ -327,7 +317,6 @@ fn invalid_parts_are_rejected_with_a_reason() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn helm_lint_accepts_the_chart_and_versions_match() {
     for variant in VARIANTS {
         let words = ["lint", "--strict", "config/helm/signpost", "--values", "config/helm/example.yaml", "--set"];
@@ -342,7 +331,6 @@ fn helm_lint_accepts_the_chart_and_versions_match() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn invalid_values_are_rejected_with_a_reason() {
     for (set, reason) in [
         ("chart.mode=both", "'/chart/mode': value must be one of 'serve', 'publish'"),
@@ -375,7 +363,6 @@ fn invalid_values_are_rejected_with_a_reason() {
 
 /// A complete schema lets Helm reject a misspelt section before a Pod is created.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_schema_of_the_federation_contains_all_sections_of_its_configuration() {
     let schema = project_path("config/helm/federation/values.schema.json");
     let schema = fs::read_to_string(schema).expect("the file exists");
@@ -388,7 +375,6 @@ fn the_schema_of_the_federation_contains_all_sections_of_its_configuration() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn values_end_up_in_the_deployed_objects() {
     let config = |variant: &str, more: &[&str]| -> Value {
         let text = try_chart(variant, more).unwrap_or_else(|output| panic!("{more:?}: {output}"));
@@ -431,21 +417,17 @@ fn values_end_up_in_the_deployed_objects() {
 
 /// Runs the README's commands: installation, an upgrade that replaces the Pods, and complete removal.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn helm_installs_upgrades_and_removes_the_chart() {
     let cluster = Cluster::start("released");
     // The test bed creates a namespace with this name and roles, which Helm would refuse to take over.
     cluster.kubectl(&["delete", "namespace", "signpost"]);
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let search = std::env::join_paths(
-        [testbed_directory()].into_iter().chain(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())),
-    );
     let shell = |script: &str| {
         let output = Command::new("sh")
             .args(["-euc", script])
             .current_dir(project_path(""))
             .env("KUBECONFIG", cluster.kubeconfig_for(User::Admin))
-            .env("PATH", search.as_ref().expect("folders"))
+            .env("PATH", search_path())
             .env("HOME", folder.path())
             .output()
             .expect("sh can be run");

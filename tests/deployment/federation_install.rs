@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use signpost_testkit::cluster::{Cluster, Controllers, User, testbed_directory};
+use signpost_testkit::cluster::{self, Cluster, Controllers, User, testbed_directory};
 use signpost_testkit::process::{Process, ProcessOptions, command_in};
 use signpost_testkit::repository;
 use signpost_testkit::{check_equal, first_free_port, try_wait_for, wait_for};
@@ -69,10 +69,10 @@ fn kubeconfig_list(clusters: &[Cluster]) -> String {
     env::join_paths(paths).expect("the paths contain no colon").into_string().expect("UTF-8")
 }
 
-/// Returns PATH with Signpost and the programs of the test bed, which can include kubectl.
+/// Returns PATH with Signpost and the programs of the test bed.
 fn search_path() -> String {
-    let own = Path::new(env!("CARGO_BIN_EXE_signpost")).parent().expect("the program is in a directory");
-    format!("{}:{}:{}", own.display(), testbed_directory().display(), env::var("PATH").expect("PATH is set"))
+    let own = Path::new(signpost_testkit::signpost::program()).parent().expect("the program is in a directory");
+    format!("{}:{}", own.display(), cluster::search_path())
 }
 
 /// Runs a shell command and returns its output. An error contains everything that the command has printed.
@@ -158,7 +158,7 @@ impl Trial {
             format!("PATH={}", search_path()),
             format!("PORT={port}"),
             format!("GATEWAY_CRDS={}", gateway_crds()),
-            format!("SIGNPOST={}", env!("CARGO_BIN_EXE_signpost")),
+            format!("SIGNPOST={}", signpost_testkit::signpost::program()),
             script.display().to_string(),
         ]);
         arguments.extend(command.split(' ').skip(1).map(str::to_owned));
@@ -179,7 +179,7 @@ impl Trial {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
+#[ignore = "slow: run `make release-check`"]
 fn the_quick_start_works_as_documented() {
     let clusters = Cluster::start_all(&["cluster-1", "cluster-2", "cluster-3"]);
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -229,7 +229,7 @@ fn the_quick_start_works_as_documented() {
 /// An ordinary cluster stands in for the new federation API, because Pods do not run here. The modules `api` and
 /// `parts` start the real one.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
+#[ignore = "slow: run `make release-check`"]
 fn the_installation_works_as_documented() {
     let clusters = Cluster::start_all(&["cluster-1", "cluster-2"]);
     let api = Cluster::start_with("federation-1", Controllers::None);

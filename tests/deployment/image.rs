@@ -1,26 +1,19 @@
 //! Tests of the container image: its contents and metadata, and the program running in the image's root file
 //! system. No registry is contacted.
-//!
-//! A release build would take ten minutes. The program is therefore linked from `tests/static_program.rs`,
-//! which includes `src/main.rs` and uses the crates that the tests need anyway. SIGNPOST_STATIC=FILE selects
-//! another program, such as target/image/signpost of `make static`.
 
-use std::env;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use signpost_testkit::cluster::{Cluster, User};
 use signpost_testkit::dig::{Dig, sorted_addresses};
+use signpost_testkit::image::Image;
 use signpost_testkit::process::{Process, ProcessOptions};
-use signpost_testkit::repository;
 use signpost_testkit::resolvers::{DnsServer, DnsServerConfig};
 use signpost_testkit::signpost::{ZONE, http_get};
 use signpost_testkit::{check_equal, free_port, loopback, wait_for};
-use tempfile::TempDir;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 /// User ID in the image, as in the chart.
@@ -28,78 +21,22 @@ const USER: u32 = 65532;
 /// Loopback address that no other test uses, for a name server on port 53.
 const RESOLVER: &str = "127.53.7.11";
 
-fn run(command: &mut Command) -> String {
-    let output = command.output().unwrap_or_else(|error| panic!("{command:?} cannot be run: {error}"));
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    assert!(output.status.success(), "{command:?}: {}{}", text(&output.stdout), text(&output.stderr));
-    text(&output.stdout)
-}
-
-/// Returns the path of a statically linked program.
-///
-/// `cargo rustc` selects only the root package. It reuses the dependencies of `cargo test --workspace` as long as
-/// the tests of other packages enable no additional features of them.
-fn program() -> PathBuf {
-    if let Some(given) = env::var_os("SIGNPOST_STATIC") {
-        return fs::canonicalize(&given)
-            .unwrap_or_else(|error| panic!("SIGNPOST_STATIC, {}: {error}", given.display()));
-    }
-    let target = Path::new(env!("CARGO_BIN_EXE_signpost")).ancestors().nth(2).expect("target/debug/signpost");
-    let mut command = Command::new(env!("CARGO"));
-    command.current_dir(env!("CARGO_MANIFEST_DIR")).args(["rustc", "--locked", "--quiet", "--test", "static_program"]);
-    command.args(["--message-format=json", "--target-dir"]).arg(target);
-    if !cfg!(debug_assertions) {
-        command.arg("--release");
-    }
-    command.args(["--", "-C", "target-feature=+crt-static", "-C", "strip=symbols"]);
-    // Cargo sets variables for tests. They would make it rebuild all crates that read them.
-    for (name, _) in env::vars_os() {
-        let is_set_by_cargo = |name: &str| {
-            ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_", "CARGO_CRATE_NAME", "CARGO_PRIMARY_PACKAGE"]
-                .iter()
-                .any(|start| name.starts_with(start))
-        };
-        if name.to_str().is_some_and(is_set_by_cargo) {
-            command.env_remove(&name);
-        }
-    }
-    let output = run(&mut command);
-    let artifacts = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let built = artifacts.filter(|message| message["target"]["name"] == "static_program");
-    let program = built.filter_map(|message| message["executable"].as_str().map(PathBuf::from)).next_back();
-    program.unwrap_or_else(|| panic!("cargo reports no program: {output}"))
-}
-
-/// Image in a storage of its own.
-struct Image {
+/// Image with its metadata and its files.
+struct MountedImage {
     config: Value,
-    /// Path of the mounted root file system.
+    /// Path of the root file system.
     root: PathBuf,
-    _storage: TempDir,
+    _image: Image,
 }
 
-impl Image {
-    fn build(program: &Path) -> Image {
-        // The build context contains the same files as that of `make image`.
-        let storage = tempfile::tempdir().expect("a temporary directory");
-        let context = storage.path().join("context");
-        fs::create_dir_all(context.join("target/image")).expect("the directory is writable");
-        for file in ["Dockerfile", ".dockerignore"] {
-            fs::copy(repository().join(file), context.join(file)).expect("the file exists");
-        }
-        fs::copy(program, context.join("target/image/signpost")).expect("the file can be copied");
-        let buildah = |words: &[&str]| {
-            let mut command = Command::new("buildah");
-            command.arg("--root").arg(storage.path().join("images")).arg("--runroot").arg(storage.path().join("run"));
-            run(command.args(["--storage-driver", "vfs"]).args(words))
-        };
-        let name = "localhost/signpost:test";
-        buildah(&["build", "--target", "ready", "--tag", name, context.to_str().expect("UTF-8")]);
-        let config: Value =
-            serde_json::from_str(&buildah(&["inspect", "--type", "image", name])).expect("buildah writes JSON");
-        let container = buildah(&["from", name]);
-        let root = PathBuf::from(buildah(&["mount", container.trim()]).trim());
-        Image { config: config["OCIv1"]["config"].clone(), root, _storage: storage }
+impl MountedImage {
+    fn build() -> MountedImage {
+        let image = Image::signpost("localhost/signpost:test");
+        let inspected = image.buildah(&["inspect", "--type", "image", &image.name]);
+        let inspected: Value = serde_json::from_str(&inspected).expect("buildah writes JSON");
+        let container = image.buildah(&["from", &image.name]);
+        let root = PathBuf::from(image.buildah(&["mount", container.trim()]).trim());
+        MountedImage { config: inspected["OCIv1"]["config"].clone(), root, _image: image }
     }
 }
 
@@ -117,11 +54,11 @@ fn files(root: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-#[ignore = "needs root, Debian packages and the test bed: run `make test`"]
+#[ignore = "slow: run `make release-check`"]
 fn the_program_runs_in_an_image_without_other_files() {
     let is_root = fs::metadata("/proc/self").is_ok_and(|own| std::os::unix::fs::MetadataExt::uid(&own) == 0);
-    assert!(is_root, "this test mounts file systems and listens on port 53; run it as root, as .ci/run does");
-    let image = Image::build(&program());
+    assert!(is_root, "this test mounts file systems and listens on port 53; run it as root");
+    let image = MountedImage::build();
     check_contents(&image);
 
     // The kubeconfig has the name of the API server, and the load balancer only has a host name. A name
@@ -181,7 +118,7 @@ fn the_program_runs_in_an_image_without_other_files() {
 }
 
 /// Checks the files of the image, and the metadata on which the chart relies.
-fn check_contents(image: &Image) {
+fn check_contents(image: &MountedImage) {
     assert_eq!(image.config["User"], format!("{USER}:{USER}"));
     assert_eq!(image.config["Entrypoint"], json!(["/signpost"]));
     assert_eq!(image.config["ExposedPorts"], json!({"8053/tcp": {}, "8053/udp": {}, "8055/tcp": {}}));
@@ -195,7 +132,7 @@ fn check_contents(image: &Image) {
 }
 
 /// Writes the file system of a Pod to `root`. Returns the DNS port and the admin port of its configuration.
-fn write_pod_files(root: &Path, image: &Image, cluster: &Cluster) -> (u16, u16) {
+fn write_pod_files(root: &Path, image: &MountedImage, cluster: &Cluster) -> (u16, u16) {
     for folder in ["etc/signpost", "var/lib/signpost", "dev"] {
         fs::create_dir_all(root.join(folder)).expect("the directory is writable");
     }

@@ -30,7 +30,6 @@ fn of_kind<'o>(objects: &'o [Value], kind: &str) -> &'o Value {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_real_api_server_accepts_the_chart_and_creates_pods() {
     let cluster = Cluster::start("deployed");
     let folder = tempfile::tempdir().expect("a temporary directory");
@@ -100,7 +99,6 @@ const READ_RIGHTS: [&str; 15] = [
 ];
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_accounts_have_only_the_necessary_permissions() {
     let cluster = Cluster::start("rights");
     cluster.apply(&chart(INTERNAL));
@@ -169,7 +167,6 @@ fn the_accounts_have_only_the_necessary_permissions() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_account_of_the_federation_has_the_documented_permissions() {
     let cluster = Cluster::start("member");
     let apply = |path: &str| cluster.kubectl(&["apply", "-k", root().join(path).to_str().expect("UTF-8")]);
@@ -222,7 +219,7 @@ fn the_manifests_of_the_federation_are_consistent() {
     assert!(signpost.contains(&format!("containerPort: {port}\n")), "{port}");
     assert!(signpost.contains(&format!("prometheus.io/port: \"{port}\"\n")), "{port}");
 
-    // The tests use the same version of Kubernetes.
+    // `make release-check` tests the installation with the same version of Kubernetes.
     let modules = read("tests/testbed/go.mod");
     let version = modules.lines().find_map(|line| line.trim().strip_prefix("k8s.io/kubernetes v"));
     let version = version.and_then(|rest| rest.split(' ').next()).expect("the test bed contains Kubernetes");
@@ -236,7 +233,6 @@ fn the_manifests_of_the_federation_are_consistent() {
 
 /// The shipped configurations must be valid, and their paths and ports must match those of the Pods.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_shipped_configurations_match_the_pods() {
     for variant in VARIANTS {
         let (objects, folder) = (documents(&chart(variant)), tempfile::tempdir().expect("a temporary directory"));
@@ -245,7 +241,7 @@ fn the_shipped_configurations_match_the_pods() {
             fs::write(folder.path().join(file), decoded(secret, file)).expect("the directory is writable");
         }
         let config = folder.path().join("signpost.yaml");
-        let checked = Command::new(env!("CARGO_BIN_EXE_signpost"))
+        let checked = Command::new(signpost_testkit::signpost::program())
             .args(["check", "--config"])
             .arg(&config)
             .output()
@@ -287,7 +283,6 @@ fn the_shipped_configurations_match_the_pods() {
 
 /// `systemd-analyze security` rates the unit from 0 (best) to 100 (worst).
 #[test]
-#[ignore = "needs systemd-analyze: run `make test`"]
 fn the_systemd_unit_is_hardened_and_valid() {
     let unit = root().join("config/systemd/signpost.service");
     let judged = Command::new("systemd-analyze")

@@ -75,7 +75,6 @@ fn expressions() -> Vec<String> {
 }
 
 #[test]
-#[ignore = "needs promtool: run `make test`"]
 fn alerts_fire_as_their_tests_expect() {
     let path = |file: String| repository_file(&file).display().to_string();
     for (directory, name) in [("config/helm/signpost", "alerts"), ("config", "federation-alerts")] {
@@ -86,7 +85,6 @@ fn alerts_fire_as_their_tests_expect() {
 
 /// Prometheus checks the expressions of the dashboard in the form of rules.
 #[test]
-#[ignore = "needs promtool: run `make test`"]
 fn the_dashboard_has_valid_queries_and_no_overlapping_panels() {
     let expressions = expressions();
     assert!(expressions.len() > 20, "{} expressions", expressions.len());

@@ -6,7 +6,6 @@ use signpost_testkit::cluster::testbed_directory;
 use signpost_testkit::repository;
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn actionlint_accepts_the_workflow() {
     let mut command = Command::new(testbed_directory().join("actionlint"));
     let output =

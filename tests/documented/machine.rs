@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use signpost_testkit::namespace::NetworkNamespace;
 use signpost_testkit::process::{Process, ProcessOptions, command_in};
+use signpost_testkit::signpost::program;
 use signpost_testkit::{try_wait_for, wait_for};
 use tempfile::TempDir;
 
@@ -40,7 +41,7 @@ impl Machine {
         let logs = tempfile::tempdir().expect("a temporary directory");
         let control_group = format!("signpost-documented-{}", std::process::id());
         let script = repository.join("tests/documented/machine.sh");
-        let signpost = Path::new(env!("CARGO_BIN_EXE_signpost"));
+        let signpost = Path::new(program());
         let fixed = [
             Path::new("--mount"),
             Path::new("bash"),

@@ -1,15 +1,21 @@
-//! Runs every command of the documentation as written, and uses every example.
+//! Runs the commands of the documentation as written, and uses its examples.
 //!
 //! The test follows a reader from the README to the last page. The commands run on a separate machine within
 //! the test (`machine.rs`), which can reach two real clusters.
 //!
 //! A new command needs no change here if it works at its place in the documentation. Otherwise, add it to
 //! `pages.rs`, for example with values for its placeholders. A new example always needs an entry there.
-//! Commands that take too long, such as `make test`, belong in `other_tests.rs`.
+//!
+//! The test skips commands with a mark, which is an HTML comment in the page:
+//!
+//! * `<!-- tested in FILE -->`: this test or script runs the command. The path starts at the repository.
+//! * `<!-- not tested: REASON -->`: nothing runs the command.
+//!
+//! A mark stands on the line before a code block, and applies to all its commands. For a command within a sentence, the
+//! mark follows the closing backquote without a space. `<!-- page tested in FILE -->` applies to the whole page.
 
 mod machine;
 mod markdown;
-mod other_tests;
 mod pages;
 mod setup;
 mod walkthrough;
@@ -18,7 +24,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use markdown::Item;
+use markdown::{Item, Mark};
 use signpost_testkit::repository;
 
 /// List of all pages below `docs/`, in the order of this test.
@@ -65,8 +71,7 @@ fn markdown_files(directory: &Path) -> BTreeSet<PathBuf> {
 
 fn items() -> Vec<Item> {
     let parse = |file: String| markdown::parse(&file, &read(&file)).unwrap_or_else(|error| panic!("{error}"));
-    // tests/deployment/production.rs follows this page, because its commands need running pods.
-    documents().into_iter().filter(|file| file != "docs/production.md").flat_map(parse).collect()
+    documents().into_iter().flat_map(parse).collect()
 }
 
 #[test]
@@ -77,29 +82,19 @@ fn the_index_links_every_page() {
 }
 
 #[test]
-#[ignore = "needs make: run `make test`"]
-fn other_tests_run_the_remaining_commands() {
-    let items = items();
-    let commands: Vec<&str> = items.iter().filter_map(Item::command).collect();
-    assert!(commands.len() > 60, "only {} commands were found: {commands:?}", commands.len());
-    let errors: Vec<String> = items
-        .iter()
-        .filter_map(|item| {
-            let error = other_tests::verify(item.command()?)?.err()?;
-            Some(format!("{}: `{}`: {error}", item.place(), item.key()))
-        })
-        .collect();
-    assert!(errors.is_empty(), "{}", errors.join("\n"));
-    assert_eq!(other_tests::unused_entries(&commands), [""; 0], "entries without a command in the documentation");
-    // The replacement for cargo in `setup` depends on this.
-    assert!(read("Cargo.toml").contains("\ndefault-run = \"signpost\"\n"), "`cargo run` must run signpost");
+fn each_mark_names_an_existing_test() {
+    for item in items() {
+        if let Some(Mark::TestedIn(file)) = &item.mark {
+            assert!(repository().join(file).is_file(), "{}: {file} does not exist", item.place());
+        }
+    }
 }
 
 #[test]
-#[ignore = "needs root, Debian packages and the test bed: run `make test`"]
 fn every_command_works_as_written() {
-    let runs_here = |item: &Item| item.command().is_none_or(|command| other_tests::verify(command).is_none());
-    let items: Vec<Item> = items().into_iter().filter(runs_here).collect();
+    // The replacement for cargo in `setup` depends on this.
+    assert!(read("Cargo.toml").contains("\ndefault-run = \"signpost\"\n"), "`cargo run` must run signpost");
+    let items: Vec<Item> = items().into_iter().filter(|item| item.mark.is_none()).collect();
     let failures = walkthrough::run(&items);
     assert!(failures.is_empty(), "{} of {} failed:\n{}", failures.len(), items.len(), failures.join("\n\n"));
 }

@@ -62,6 +62,15 @@ pub struct Item {
     pub file: String,
     pub line: usize,
     pub content: Content,
+    pub mark: Option<Mark>,
+}
+
+/// Reason why the walkthrough skips an item. `main.rs` describes the syntax.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Mark {
+    /// Path of the test or script that runs the command.
+    TestedIn(String),
+    NotTested,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,18 +81,20 @@ pub enum Content {
     Example(String),
 }
 
+impl Mark {
+    /// Parses the text of an HTML comment.
+    fn parse(comment: &str) -> Option<Mark> {
+        if let Some(file) = comment.strip_prefix("tested in ") {
+            return Some(Mark::TestedIn(file.to_owned()));
+        }
+        comment.starts_with("not tested: ").then_some(Mark::NotTested)
+    }
+}
+
 impl Item {
     /// Returns the place as `file:line`.
     pub fn place(&self) -> String {
         format!("{}:{}", self.file, self.line)
-    }
-
-    /// Returns the command, or `None` for an example.
-    pub fn command(&self) -> Option<&str> {
-        match &self.content {
-            Content::Command { text, .. } => Some(text),
-            Content::Example(_) => None,
-        }
     }
 
     /// Returns the text that identifies the item on its page: the command, or the first line of the example.
@@ -101,12 +112,13 @@ pub fn parse(file: &str, document: &str) -> Result<Vec<Item>, String> {
     let mut events = Parser::new_ext(document, Options::ENABLE_TABLES).into_offset_iter().peekable();
     // True directly after a block of commands, where a plain block shows its output.
     let mut expects_output = false;
+    let mut page_mark = None;
     while let Some((event, range)) = events.next() {
         let line = 1 + document[..range.start].matches('\n').count();
-        let item = |content| Item { file: file.to_owned(), line, content };
+        let item = |content| Item { file: file.to_owned(), line, content, mark: None };
         match event {
             Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))) => {
-                if document[range].lines().skip(1).last().map(str::trim) != Some("```") {
+                if document[range.clone()].lines().skip(1).last().map(str::trim) != Some("```") {
                     return Err(format!("{file}:{line}: the code block has no end"));
                 }
                 let mut text = String::new();
@@ -117,7 +129,13 @@ pub fn parse(file: &str, document: &str) -> Result<Vec<Item>, String> {
                 match (&*language, items.last_mut()) {
                     _ if has_commands => {
                         let block: Vec<_> = (line + 1..).zip(text.lines()).collect();
+                        let first = items.len();
                         parse_commands(file, &language, &block, &mut items)?;
+                        let previous_line = document[..range.start].trim_end_matches(' ').lines().next_back();
+                        let mark = previous_line.and_then(|line| leading_mark(line.trim_start()));
+                        for item in &mut items[first..] {
+                            item.mark = mark.clone();
+                        }
                     }
                     ("" | "text", Some(Item { content: Content::Command { output: output @ None, .. }, .. }))
                         if expects_output =>
@@ -134,14 +152,33 @@ pub fn parse(file: &str, document: &str) -> Result<Vec<Item>, String> {
             }
             Event::Code(code) if is_command(&code) => {
                 let text = code.split_whitespace().collect::<Vec<_>>().join(" ");
-                items.push(item(Content::Command { text, output: None }));
+                let mark = leading_mark(&document[range.end..]);
+                items.push(Item { mark, ..item(Content::Command { text, output: None }) });
                 expects_output = false;
+            }
+            Event::Html(html) => {
+                let comment = leading_comment(&html).and_then(|comment| comment.strip_prefix("page "));
+                page_mark = page_mark.or(comment.and_then(Mark::parse));
             }
             Event::Text(_) | Event::Code(_) => expects_output = false,
             _ => {}
         }
     }
+    for item in items.iter_mut().filter(|item| item.mark.is_none()) {
+        item.mark = page_mark.clone();
+    }
     Ok(items)
+}
+
+/// Returns the content of the HTML comment at the start of `text`.
+fn leading_comment(text: &str) -> Option<&str> {
+    let (comment, _) = text.strip_prefix("<!--")?.split_once("-->")?;
+    Some(comment.trim())
+}
+
+/// Returns the mark at the start of `text`.
+fn leading_mark(text: &str) -> Option<Mark> {
+    Mark::parse(leading_comment(text)?)
 }
 
 /// Adds the commands of a block. Each line is one command, unless it ends with a backslash or has a
@@ -173,7 +210,8 @@ fn parse_commands(file: &str, language: &str, block: &[(usize, &str)], items: &m
             text.push('\n');
             text.push_str(more);
         }
-        items.push(Item { file: file.to_owned(), line: number, content: Content::Command { text, output: None } });
+        let content = Content::Command { text, output: None };
+        items.push(Item { file: file.to_owned(), line: number, content, mark: None });
     }
     Ok(())
 }
@@ -198,11 +236,11 @@ mod tests {
 
     fn command(line: usize, text: &str, output: Option<&str>) -> Item {
         let content = Content::Command { text: text.to_owned(), output: output.map(str::to_owned) };
-        Item { file: "a.md".to_owned(), line, content }
+        Item { file: "a.md".to_owned(), line, content, mark: None }
     }
 
     fn example(line: usize, text: &str) -> Item {
-        Item { file: "a.md".to_owned(), line, content: Content::Example(text.to_owned()) }
+        Item { file: "a.md".to_owned(), line, content: Content::Example(text.to_owned()), mark: None }
     }
 
     #[test]
@@ -222,6 +260,21 @@ mod tests {
             example(28, "a: 1\n"),
         ];
         assert_eq!(parse("a.md", document).expect("a valid document"), expected);
+    }
+
+    #[test]
+    fn a_mark_applies_to_one_block_or_one_inline_command_or_the_page() {
+        let tested = || Some(Mark::TestedIn("a.rs".to_owned()));
+        for (document, expected) in [
+            ("<!-- tested in a.rs -->\n```sh\na\nb\n```\n```sh\nc\n```\n", vec![tested(), tested(), None]),
+            ("1. So:\n\n   <!-- tested in a.rs -->\n   ```sh\n   a\n   ```\n", vec![tested()]),
+            ("`make a`<!-- not tested: slow --> or `make b`\n```sh\nc\n```\n", vec![Some(Mark::NotTested), None, None]),
+            ("<!-- page tested in a.rs -->\n\n`make a`\n```yaml\nb: 1\n```\n", vec![tested(), tested()]),
+            ("<!-- not tested: -->\n```sh\na\n```\n", vec![None]),
+        ] {
+            let items = parse("a.md", document).expect("a valid document");
+            assert_eq!(Vec::from_iter(items.into_iter().map(|item| item.mark)), expected, "{document}");
+        }
     }
 
     #[test]

@@ -207,7 +207,7 @@ const PROXIES: &[Step] = &[
     Step::example("frontend dns", |_, _| is_used_by_resolvers_test("docs/transports.md", "Behind HAProxy", "")),
 ];
 
-/// tests/daemon/traffic.rs runs each of these examples with the failure that it is meant for.
+/// tests/system/traffic.rs runs each of these examples with the failure that it is meant for.
 const ORDER: &[Step] = &[
     Step::example("zones:", |w, example| {
         w.write_config_with("order.yaml", example)?;
@@ -216,7 +216,7 @@ const ORDER: &[Step] = &[
     Step::command("signpost explain cart.shop --without berlin").check_output(|_, output| contains(output, "*")),
     Step::command("signpost undrain berlin --over 30m").prepare(|w| w.machine().run("signpost drain berlin").map(drop)),
     Step::example("clusters:", |_, _| {
-        contains(include_str!("../daemon/traffic.rs"), "recipe(\"Show a maintenance page\")")
+        contains(include_str!("../system/traffic.rs"), "recipe(\"Show a maintenance page\")")
     }),
 ];
 
@@ -376,11 +376,11 @@ fn use_delegation(w: &mut Walkthrough, records: &str) -> Outcome {
     check_answer(&resolver, &format!("oregon.{CART}"), &INGRESS[1..])
 }
 
-/// Checks that `tests/daemon/resolvers/documented.rs` uses the first example below this heading and after
+/// Checks that `tests/system/resolvers/documented.rs` uses the first example below this heading and after
 /// the text `after`.
 fn is_used_by_resolvers_test(page: &str, heading: &str, after: &str) -> Outcome {
     let call = format!("documented_block(\"{page}\", \"{heading}\", \"{after}\")");
-    contains(include_str!("../daemon/resolvers/documented.rs"), &call)
+    contains(include_str!("../system/resolvers/documented.rs"), &call)
 }
 
 /// Returns the load of `cart` that Berlin publishes.

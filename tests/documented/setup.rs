@@ -1,7 +1,6 @@
 //! Environment that the documentation assumes: two clusters with a Service `cart` and an HTTPRoute, their contexts in the
 //! reader's kubeconfig, and Prometheus.
 
-use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -32,12 +31,12 @@ case "$*" in
     exec target/release/signpost "$@"
     ;;
 esac
-echo "cargo $*: this command is too slow for this test; add it to tests/documented/other_tests.rs" >&2
+echo "cargo $*: this command is too slow for this test; mark it as tests/documented/main.rs describes" >&2
 exit 101
 "#;
 
 const MAKE: &str = r#"#!/bin/sh
-echo "make $*: this command is too slow for this test; add it to tests/documented/other_tests.rs" >&2
+echo "make $*: this command is too slow for this test; mark it as tests/documented/main.rs describes" >&2
 exit 101
 "#;
 
@@ -78,11 +77,9 @@ impl Environment {
     }
 }
 
-/// Returns the programs of the test bed that the machine needs: Helm, and kubectl unless the host has it.
+/// Returns the programs of the test bed that the machine needs.
 fn programs() -> Vec<PathBuf> {
-    let assets = env::var_os("KUBEBUILDER_ASSETS").map(PathBuf::from);
-    let paths = assets.into_iter().chain([testbed_directory()]).map(|directory| directory.join("kubectl"));
-    paths.filter(|path| path.is_file()).take(1).chain([testbed_directory().join("helm")]).collect()
+    vec![testbed_directory().join("kubectl"), testbed_directory().join("helm")]
 }
 
 /// Makes the API servers reachable from the machine, and writes the kubeconfig of its administrator. The

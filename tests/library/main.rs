@@ -1,6 +1,8 @@
 //! Tests that call the library: the configuration, the sources, and their effect on answers.
 
 mod abuse;
+#[path = "../case_runner/mod.rs"]
+mod case_runner;
 mod cases;
 mod config;
 mod credential_plugins;

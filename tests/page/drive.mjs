@@ -1,6 +1,6 @@
 // Tests the status page in a real browser. The first failed check ends the test with a message.
 //
-// tests/daemon/status_page.rs starts the server with its clusters, and runs this script with one argument in JSON:
+// tests/system/status_page.rs starts the server with its clusters, and runs this script with one argument in JSON:
 //
 //   url        address of the page
 //   modules    directory where `npm ci` was run
@@ -19,7 +19,7 @@ import { join } from 'node:path';
 import { Tab, browser, check, log, options } from './browser.mjs';
 
 /** Limit for the page's CPU time until the first list, and for a search, in milliseconds. The elapsed time depends on the machine and is
- * only printed (`cargo test --test daemon status_page -- --nocapture`). */
+ * only printed (`cargo test --test system status_page -- --nocapture`). */
 const MAX_CPU_TIME = 2_000;
 const MARKUP = '<img src=x onerror="document.title=\'broken\'"><b>bold</b>';
 const WINDOWS = [
@@ -34,7 +34,7 @@ function signpost(...words) {
 }
 
 const times = { list: [], search: [] };
-/** Services in tests/daemon/status_page.rs that are not named service-N. */
+/** Services in tests/system/status_page.rs that are not named service-N. */
 const SPECIAL_SERVICES = 4;
 
 /** Tests one window. `isFirst` and `isFull` add checks that do not depend on size and colours. */

@@ -1,4 +1,4 @@
-// Tests host names on the status page. tests/daemon/hosts/page.rs starts the server, and runs this script with one argument in JSON.
+// Tests host names on the status page. tests/system/hosts/page.rs starts the server, and runs this script with one argument in JSON.
 // Its keys `url`, `modules`, `chromium` and `pictures` are those of drive.mjs.
 
 import { createRequire } from 'node:module';

@@ -136,7 +136,6 @@ fn assert_unreachable(result: Result<Response, Failure>, expected: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn creation_never_changes_an_existing_object() {
     let test = TestApi::start("creation").await;
     let key = test.key(Kind::ConfigMap, "settings");
@@ -152,7 +151,6 @@ async fn creation_never_changes_an_existing_object() {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn updates_need_the_current_object() {
     let test = TestApi::start("updates").await;
     let key = test.key(Kind::Deployment, "web");
@@ -183,7 +181,6 @@ async fn updates_need_the_current_object() {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn deletions_need_the_current_object() {
     let test = TestApi::start("deletions").await;
     let delete = |precondition: &Precondition| MemberRequest::Delete { precondition: precondition.clone() };
@@ -208,7 +205,6 @@ async fn deletions_need_the_current_object() {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn an_adopted_object_gets_the_content_and_is_released_with_it() {
     let test = TestApi::start("adoption").await;
     let key = test.key(Kind::Service, "web");
@@ -238,7 +234,6 @@ async fn an_adopted_object_gets_the_content_and_is_released_with_it() {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn an_object_without_owners_of_its_fields_is_released() {
     let test = TestApi::start("release").await;
     let key = test.key(Kind::ConfigMap, "settings");
@@ -255,7 +250,6 @@ async fn an_object_without_owners_of_its_fields_is_released() {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn missing_and_terminating_namespaces_are_reported() {
     let test = TestApi::start("terminating").await;
     let missing = ObjectRef::new(Kind::ConfigMap, "missing", "settings");
@@ -270,7 +264,6 @@ async fn missing_and_terminating_namespaces_are_reported() {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn rejected_objects_are_reported_with_the_reason() {
     let test = TestApi::start("limited").await;
     test.kubectl(&["create", "quota", "small", "--hard=services=0"]);
@@ -293,7 +286,6 @@ async fn rejected_objects_are_reported_with_the_reason() {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn unavailable_node_ports_are_reported() {
     let test = TestApi::start("node-ports").await;
     let expect = |result, text: &str| match result {
@@ -308,7 +300,6 @@ async fn unavailable_node_ports_are_reported() {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn unschedulable_pods_are_counted() {
     let test = TestApi::start("pods").await;
     for (name, app, reason) in [
@@ -368,7 +359,6 @@ fn wait_for_permission(test: &TestApi, expected: bool) {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn foreign_objects_of_all_kinds_are_found() {
     let test = TestApi::start("foreign").await;
     test.cluster.apply(include_str!("../../../config/rbac/federation/federation-member.yaml"));
@@ -401,7 +391,6 @@ async fn foreign_objects_of_all_kinds_are_found() {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn a_forbidden_list_keeps_an_empty_namespace() {
     let test = TestApi::start("unsearchable").await;
     test.cluster.apply(include_str!("../../../config/rbac/federation/federation-member.yaml"));
@@ -412,7 +401,6 @@ async fn a_forbidden_list_keeps_an_empty_namespace() {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn finalizers_of_deleted_objects_can_be_removed() {
     let test = TestApi::start("finalizers").await;
     let service_key = test.key(Kind::Service, "web");
@@ -441,7 +429,6 @@ async fn finalizers_of_deleted_objects_can_be_removed() {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn the_status_is_written_only_to_the_same_object() {
     let test = TestApi::start("status").await;
     let key = test.key(Kind::Service, "web");
@@ -460,7 +447,6 @@ async fn the_status_is_written_only_to_the_same_object() {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn records_are_stored_in_a_new_namespace() {
     let test = TestApi::start("records").await;
     let key = ObjectRef::new(Kind::ConfigMap, "created-for-records", "tombstones");
@@ -475,7 +461,6 @@ async fn records_are_stored_in_a_new_namespace() {
 }
 
 #[tokio::test]
-#[ignore = "needs the test bed: run `make test`"]
 async fn connection_errors_have_clear_messages() {
     let cluster = CLUSTER.lock();
     let key = ObjectRef::new(Kind::Namespace, "", "default");
@@ -496,7 +481,6 @@ async fn connection_errors_have_clear_messages() {
 
 /// The simulated clock advances when all tasks wait.
 #[tokio::test(start_paused = true)]
-#[ignore = "needs the test bed: run `make test`"]
 async fn a_silent_server_is_unreachable_after_30_seconds() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}", silent.local_addr().unwrap());

@@ -8,10 +8,9 @@ mod programs;
 
 use std::env;
 use std::fs::{self, File};
-use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -27,8 +26,9 @@ pub use self::kubelet::{Kubelet, PodProcess};
 pub use self::manifests::workload;
 use self::manifests::{EXEC_WITHOUT_TERMINAL, PERMISSIONS, node_manifest, scheduling_policy};
 use self::programs::{Programs, start_api, start_controllers, start_etcd};
-pub use self::programs::{can_start, testbed_directory};
-use crate::process::{Process, ProcessOptions, command_in};
+pub use self::programs::{can_start, search_path, testbed_directory};
+use crate::kubectl::Kubectl;
+use crate::process::{Process, ProcessOptions, command_in, run_to_end};
 use crate::{check_equal, free_port, loopback, try_wait_for, wait_for};
 
 /// Longest start of an API server. It takes 4 s on an idle machine.
@@ -163,7 +163,7 @@ impl Cluster {
     /// Makes the API server assign new Pods to the only node. Waits until this takes effect, because a Pod that is
     /// created earlier never gets a node.
     pub fn schedule_pods(&self) {
-        self.apply(&scheduling_policy());
+        self.apply_mutating_policies(&scheduling_policy());
         // No controller removes the taint `not-ready`, which keeps DaemonSets from the node.
         self.kubectl(&["patch", "node", NODE, "--type=merge", "-p", r#"{"spec":{"taints":null}}"#]);
         wait_for("a scheduled Pod", START_TIMEOUT, || {
@@ -230,7 +230,7 @@ impl Cluster {
     }
 
     pub fn kubectl_as(&self, user: User, arguments: &[&str]) -> Result<String, String> {
-        self.kubectl_with(user, arguments, "")
+        self.kubectl_of(user).run(arguments, "")
     }
 
     /// Applies any number of YAML documents.
@@ -245,50 +245,25 @@ impl Cluster {
     }
 
     pub fn try_apply(&self, manifests: &str) -> Result<(), String> {
-        // For existing objects, a patch from the OpenAPI schema would double the CPU time of kubectl.
-        self.kubectl_with(User::Admin, &["apply", "--openapi-patch=false", "--filename=-"], manifests).map(drop)
+        self.kubectl_of(User::Admin).apply(manifests)
     }
 
-    fn kubectl_with(&self, user: User, arguments: &[&str], input: &str) -> Result<String, String> {
-        let directory = self.directory.path();
-        let (arguments, in_pod) = arguments.split_at(arguments.iter().take_while(|word| **word != "--").count());
-        let mut command: Command = command_in(None, &self.programs.kubectl, arguments);
-        command.arg("--kubeconfig").arg(self.kubeconfig_for(user));
-        command.arg("--cache-dir").arg(directory.join("kubectl-cache")).arg("--request-timeout=60s").args(in_pod);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().map_err(|e| format!("cannot run kubectl: {e}"))?;
-        let mut stdin = child.stdin.take().expect("the standard input is piped");
-        // kubectl reads its whole input before it prints. If it does not read the input, its exit status
-        // shows the error.
-        let _ = stdin.write_all(input.as_bytes());
-        drop(stdin);
-        let output = child.wait_with_output().map_err(|e| e.to_string())?;
-        if output.status.success() {
-            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-        } else {
-            Err(format!("kubectl {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
-        }
+    fn kubectl_of(&self, user: User) -> Kubectl<'_> {
+        Kubectl { kubeconfig: self.kubeconfig_for(user), directory: self.directory.path(), namespace: None }
+    }
+
+    /// Applies MutatingAdmissionPolicies of the version v1 in the version that the API server has.
+    pub fn apply_mutating_policies(&self, manifests: &str) {
+        let version = format!("admissionregistration.k8s.io/{}\n", self.programs.policy_version());
+        self.apply(&manifests.replace("admissionregistration.k8s.io/v1\n", &version));
     }
 
     /// Runs a script of this repository as administrator and returns its output. This cluster is the current
     /// context.
     pub fn run_script(&self, script: &str, arguments: &[&str]) -> Result<String, String> {
-        let path = crate::repository().join(script);
-        // The path of kubectl has no directory if it is the program in PATH.
-        let directory = self.programs.kubectl.parent().filter(|d| !d.as_os_str().is_empty()).map(Path::to_path_buf);
-        let inherited = env::var_os("PATH").unwrap_or_default();
-        let search =
-            env::join_paths(directory.into_iter().chain(env::split_paths(&inherited))).map_err(|e| e.to_string())?;
-        let output = command_in(None, &path, arguments)
-            .env("KUBECONFIG", self.kubeconfig_for(User::Admin))
-            .env("PATH", search)
-            .output()
-            .map_err(|e| format!("cannot run {script}: {e}"))?;
-        if output.status.success() {
-            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-        } else {
-            Err(format!("{script}: {}", String::from_utf8_lossy(&output.stderr).trim()))
-        }
+        let mut command = command_in(None, &crate::repository().join(script), arguments);
+        command.env("KUBECONFIG", self.kubeconfig_for(User::Admin)).env("PATH", search_path());
+        run_to_end(&mut command, "").map_err(|error| format!("{script}: {error}"))
     }
 
     /// Runs `signpost kubeconfig` as administrator with further `options`. Returns its output.
@@ -454,7 +429,7 @@ impl Cluster {
             directory: self.directory.path(),
             namespace: None,
         });
-        self.apply(EXEC_WITHOUT_TERMINAL);
+        self.apply_mutating_policies(EXEC_WITHOUT_TERMINAL);
         let status = format!(r#"{{"status":{{"addresses":[{{"type":"InternalIP","address":"{address}"}}]}}}}"#);
         self.kubectl(&["patch", "node", NODE, "--subresource=status", "--type=merge", "-p", &status]);
         wait_for("the exec server", START_TIMEOUT, || {

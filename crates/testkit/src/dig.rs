@@ -1,4 +1,4 @@
-//! Queries with the program `dig`, and its parsed output.
+//! Queries with the program `dig`, and its parsed output. Tests that need no real client use [`crate::client`].
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -18,7 +18,7 @@ pub struct Dig<'a> {
     namespace: Option<&'a NetworkNamespace>,
 }
 
-/// Parsed output of `dig`. Records have single spaces between their fields.
+/// Response in the text form of `dig`. Records have single spaces between their fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reply {
     pub status: String,
@@ -88,15 +88,12 @@ impl<'a> Dig<'a> {
 
     /// Returns the addresses in the order of the answer, or an error for any RCODE but NOERROR.
     pub fn addresses(&self, name: &str, rtype: &str) -> Result<Vec<IpAddr>, String> {
-        let reply = self.query(name, rtype)?;
-        if reply.status == "NOERROR" { Ok(reply.addresses()) } else { Err(format!("{name} {rtype}: {reply:?}")) }
+        self.query(name, rtype)?.checked_addresses(name, rtype)
     }
 
     /// Returns the sorted addresses of the answer.
     pub fn address_set(&self, name: &str, rtype: &str) -> Result<Vec<IpAddr>, String> {
-        let mut addresses = self.addresses(name, rtype)?;
-        addresses.sort_unstable();
-        Ok(addresses)
+        self.addresses(name, rtype).map(sorted)
     }
 }
 
@@ -141,6 +138,16 @@ impl Reply {
         self.answer.iter().filter_map(|r| r.rsplit(' ').next()?.parse().ok()).collect()
     }
 
+    /// Returns the addresses of the answer, or an error with the question for any RCODE but NOERROR.
+    pub(crate) fn checked_addresses(&self, name: &str, rtype: &str) -> Result<Vec<IpAddr>, String> {
+        if self.status == "NOERROR" { Ok(self.addresses()) } else { Err(format!("{name} {rtype}: {self:?}")) }
+    }
+
+    /// Returns the status, the extended errors and the number of records in the authority section.
+    pub fn outcome(&self) -> (&str, &[u16], usize) {
+        (&self.status, &self.extended_errors, self.authority.len())
+    }
+
     /// Returns the sorted data of the records in the answer section, without owner, TTL, class and type.
     pub fn data(&self) -> Vec<String> {
         let mut data: Vec<String> =
@@ -156,7 +163,10 @@ fn between<'t>(text: &'t str, start: &str, end: &str) -> Option<&'t str> {
 
 /// Parses and sorts addresses, for comparison with [`Dig::address_set`].
 pub fn sorted_addresses(texts: &[&str]) -> Vec<IpAddr> {
-    let mut addresses: Vec<IpAddr> = texts.iter().map(|t| t.parse().expect("a valid address")).collect();
+    sorted(texts.iter().map(|t| t.parse().expect("a valid address")).collect())
+}
+
+pub(crate) fn sorted(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
     addresses.sort_unstable();
     addresses
 }

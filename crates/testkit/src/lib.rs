@@ -1,4 +1,4 @@
-//! Code that tests and benchmarks share: Kubernetes clusters, DNS servers, resolvers, proxies, `dig` and load.
+//! Code that tests and benchmarks share: Kubernetes clusters, DNS servers, resolvers, proxies, DNS clients and load.
 //!
 //! Each program has its own ports and directory, and a deadline for its start. It ends with the test, even if
 //! the test panics.
@@ -10,14 +10,20 @@ pub mod application;
 pub mod bench;
 pub mod browser;
 pub mod bulk;
+pub mod client;
 pub mod cluster;
 pub mod delays;
+pub mod demo;
 pub mod dig;
 pub mod federate;
+pub mod fixtures;
 pub mod frames;
 pub mod gateway;
 pub mod helper_process;
+pub mod image;
+mod kubectl;
 pub mod namespace;
+pub mod nodes;
 pub mod peers;
 pub mod process;
 pub mod protobuf;

@@ -1,4 +1,5 @@
 //! Child processes that end with the test.
+#![allow(unsafe_code, reason = "sets the death signal between fork and exec")]
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -10,7 +11,7 @@ use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, set_parent_process_death_signal};
 
 use crate::namespace::NetworkNamespace;
 use crate::try_wait_for;
@@ -113,17 +114,45 @@ impl Drop for Process {
 /// Returns a command that runs in the namespace, if there is one. The kernel kills the program when the test
 /// process ends.
 pub fn command_in<S: AsRef<OsStr>>(namespace: Option<&NetworkNamespace>, program: &Path, arguments: &[S]) -> Command {
-    let mut words: Vec<&OsStr> = Vec::new();
-    let prefix = namespace.map(NetworkNamespace::command_prefix).unwrap_or_default();
-    words.extend(prefix.iter().map(OsStr::new));
-    // Entering a namespace changes the credentials, which clears the death signal. It is therefore set
-    // afterwards.
-    words.extend(["setpriv", "--pdeathsig", "KILL", "--"].map(OsStr::new));
-    words.push(program.as_os_str());
-    words.extend(arguments.iter().map(S::as_ref));
-    let mut command = Command::new(words[0]);
-    command.args(&words[1..]).process_group(0);
+    let mut command = match namespace {
+        Some(namespace) => command_with_setpriv(namespace, program),
+        None => command_with_death_signal(program),
+    };
+    command.args(arguments).process_group(0);
     command
+}
+
+/// Returns a command that enters the namespace and then sets the death signal. Entering a namespace changes the
+/// credentials, which clears that signal.
+fn command_with_setpriv(namespace: &NetworkNamespace, program: &Path) -> Command {
+    let prefix = namespace.command_prefix();
+    let mut command = Command::new(&prefix[0]);
+    command.args(&prefix[1..]).args(["setpriv", "--pdeathsig", "KILL", "--"]).arg(program);
+    command
+}
+
+fn command_with_death_signal(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    // SAFETY: The closure makes one system call. It neither allocates nor locks, so it may run between fork and exec.
+    unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
+    command
+}
+
+/// Runs a command with `input` until it ends. Returns its standard output, or its standard error if it fails.
+pub fn run_to_end(command: &mut Command, input: &str) -> Result<String, String> {
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().map_err(|e| format!("cannot run {}: {e}", command.get_program().display()))?;
+    let mut stdin = child.stdin.take().expect("the standard input is piped");
+    // The program must read its whole input before it prints. If it does not read the input, its exit status shows
+    // the error.
+    let _ = io::Write::write_all(&mut stdin, input.as_bytes());
+    drop(stdin);
+    let output = child.wait_with_output().map_err(|e| e.to_string())?;
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
+    }
 }
 
 /// Starts a command from a thread that lives as long as the test process.

@@ -352,10 +352,11 @@ pub fn http_get(server: SocketAddr, path: &str) -> std::io::Result<String> {
     Ok(response)
 }
 
-/// Returns the path of Signpost. Cargo builds it only for the tests and benchmarks of the root package.
+/// Returns the path of Signpost: the variable SIGNPOST_PROGRAM, or else the program that Cargo has built for the tests.
 pub fn program() -> &'static str {
     static PROGRAM: LazyLock<String> = LazyLock::new(|| {
-        std::env::var("CARGO_BIN_EXE_signpost").unwrap_or_else(|_| {
+        let given = std::env::var("SIGNPOST_PROGRAM").or_else(|_| std::env::var("CARGO_BIN_EXE_signpost"));
+        given.unwrap_or_else(|_| {
             // The test runs without Cargo, for example in a debugger.
             let test = std::env::current_exe().expect("the path of the test program is known");
             let profile = test.ancestors().nth(2).expect("test programs are in target/PROFILE/deps");

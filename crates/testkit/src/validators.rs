@@ -14,7 +14,9 @@ use crate::sandbox::{DEADLINE, RESOLVER, Sandbox};
 use crate::{check_equal, wait_for};
 
 /// Address of the root zone's name server.
-const ROOT: &str = "127.0.9.1";
+pub const ROOT: &str = "104.17.0.1";
+/// Address of unbound for clients in other network namespaces.
+pub const PUBLIC_RESOLVER: &str = "104.17.0.53";
 /// Names and addresses of the resolvers. The first one is the system resolver of the sandbox.
 pub const VALIDATORS: [(&str, &str); 4] = [
     ("unbound", RESOLVER),
@@ -35,7 +37,7 @@ impl Validators {
     pub fn start(addresses: &[&str], records: &str) -> Validators {
         let sandbox = Sandbox::with_namespace(NetworkNamespace::privileged());
         // BIND listens only on addresses that an interface has.
-        for address in addresses.iter().chain(&[VALIDATORS[1].1]) {
+        for address in addresses.iter().chain(&[ROOT, PUBLIC_RESOLVER, VALIDATORS[1].1]) {
             sandbox.namespace.run(&format!("ip address add {address}/32 dev lo"));
         }
         let directory = sandbox.directory.path().display();
@@ -117,7 +119,8 @@ fn start_resolvers(sandbox: &Sandbox) -> Vec<Process> {
         (
             "unbound.conf",
             format!(
-                "server:\n  interface: {unbound}\n  directory: {directory}\n  username: \"\"\n  chroot: \"\"\n  pidfile: \"\"\n  \
+                "server:\n  interface: {unbound}\n  interface: {PUBLIC_RESOLVER}\n  access-control: 0.0.0.0/0 allow\n  \
+                 directory: {directory}\n  username: \"\"\n  chroot: \"\"\n  pidfile: \"\"\n  \
                  use-syslog: no\n  do-not-query-localhost: no\n  module-config: \"validator iterator\"\n  val-log-level: 2\n  \
                  aggressive-nsec: yes\n  root-hints: root.hints\n  trust-anchor-file: root.key\n\
                  remote-control:\n  control-enable: yes\n  control-interface: {directory}/unbound.socket\n"

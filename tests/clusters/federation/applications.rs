@@ -53,7 +53,6 @@ fn assert_no_warnings(federation: &Federation, namespace: &str) {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_stateless_chart_runs_in_all_clusters_and_its_jobs_in_one() {
     let (federation, namespace) = (federation(), "chart");
     let _federate = federation.start_program();
@@ -126,7 +125,6 @@ webhooks:
 ";
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_chart_with_a_database_stays_in_one_cluster() {
     let (federation, namespace) = (federation(), "database");
     let federate = federation.start_program();
@@ -176,7 +174,6 @@ fn a_chart_with_a_database_stays_in_one_cluster() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_broken_image_stops_no_more_pods_than_in_one_cluster() {
     let (federation, namespace) = (federation(), "rollout");
     let _federate = federation.start_program();
@@ -205,7 +202,6 @@ fn a_broken_image_stops_no_more_pods_than_in_one_cluster() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn admission_in_a_member_is_no_conflict() {
     let (federation, namespace) = (federation(), "admission");
     let federate = federation.start_program();
@@ -216,7 +212,7 @@ fn admission_in_a_member_is_no_conflict() {
     let rule = format!(
         "  failurePolicy: Fail\n  reinvocationPolicy: Never\n  mutations: [{{patchType: JSONPatch, jsonPatch: {{expression: \"{patch}\"}}}}]"
     );
-    home.apply(&policy("Mutating", namespace, "deployments", &rule));
+    home.apply_mutating_policies(&policy("Mutating", namespace, "deployments", &rule));
     let trial = format!("-n {namespace} create deployment any --image=web --dry-run=server -o jsonpath={{{IMAGE}}}");
     wait_for("the policy", DEADLINE, || {
         check_equal(home.try_kubectl(&trial.split(' ').collect::<Vec<_>>())?.as_str(), "mirror/web")
@@ -239,7 +235,6 @@ fn admission_in_a_member_is_no_conflict() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn custom_resources_follow_their_definition_into_the_members() {
     let (federation, namespace) = (federation(), "custom");
     let federate = federation.start_program();
@@ -317,7 +312,6 @@ spec: {parentRefs: [{name: public}], hostnames: [route.example.com], rules: [{ba
 ";
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_names_of_federated_ingresses_and_routes_resolve() {
     let (federation, namespace) = (federation(), "routes");
     let api = &federation.api;

@@ -1,6 +1,6 @@
 //! Commands find an instance in a pod, with real kubectl and with kwok as the kubelet.
 
-use signpost_testkit::cluster::{Kubelet, PodProcess};
+use signpost_testkit::cluster::{Kubelet, PodProcess, search_path};
 use signpost_testkit::namespace::NetworkNamespace;
 use signpost_testkit::peers::PeerKeys;
 use signpost_testkit::process::{Process, ProcessOptions};
@@ -21,7 +21,7 @@ impl Operator<'_> {
     /// Returns the arguments with which `env` runs a command of Signpost.
     fn words(&self, line: &str) -> Vec<String> {
         let start = [
-            format!("PATH={}", Kubelet::search_path()),
+            format!("PATH={}", search_path()),
             format!("HOME={}", self.test.directory.path().display()),
             format!("KUBECONFIG={}", self.kubeconfig),
             program().to_owned(),
@@ -57,7 +57,6 @@ fn pod<'a>(name: &'a str, signpost: &Signpost) -> PodProcess<'a> {
 }
 
 #[test]
-#[ignore = "needs Linux namespaces and the test bed: run `make test`"]
 fn commands_find_a_pod_through_the_kubeconfig() {
     let test = TestClusters::new();
     let mut setup = test.setup([0, 1], User::Reader, &format!("{DIRECTIVES}resolvers: ['127.0.0.1:1']\n"));

@@ -13,7 +13,6 @@ use super::{DEADLINE, INGRESS, direct, federation, publish, wait_for_answer};
 const DIRECTIVE_DEADLINE: Duration = Duration::from_secs(20);
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn directives_apply_at_all_instances() {
     let clusters = federation();
     for (cluster, ingress) in clusters.iter().zip(INGRESS) {

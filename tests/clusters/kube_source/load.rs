@@ -11,7 +11,6 @@ use signpost_testkit::wait_for;
 use super::{DEADLINE, INGRESS, NEW_KIND_DEADLINE, direct, federation, publish};
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn loads_are_read_from_objects() {
     let clusters = federation();
     let cluster = &clusters[0];

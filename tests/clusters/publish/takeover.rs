@@ -180,7 +180,6 @@ fn query_continuously(stop: Receiver<()>) -> usize {
 }
 
 #[test]
-#[ignore = "needs root, Debian packages and the test bed: run `make test`"]
 fn names_move_from_another_external_dns_and_fail_over_without_a_failed_answer() {
     let site = Site::start();
     let services = [

@@ -11,7 +11,6 @@ use signpost_testkit::{assert_holds, check_equal, wait_for};
 use super::{OTHER_PORT, TIMEOUT, TestInstance, address, service, three_voters, voter_metric};
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn forged_ballots_affect_only_the_vote_of_their_cluster() {
     let test = three_voters("forged");
     let forging_cluster = &test.clusters[2];

@@ -60,7 +60,6 @@ fn wait_for_order(what: &str, dig: &Dig<'_>, expected: &[usize], state: impl Fn(
 }
 
 #[test]
-#[ignore = "needs the test bed and root: run `make test`"]
 fn clients_get_the_fastest_cluster_first_and_follow_a_changed_delay() {
     let (clusters, directory) = (start_clusters(), tempfile::tempdir().unwrap());
     let (network, sites) = DelayedNetwork::start(4);

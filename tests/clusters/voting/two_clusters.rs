@@ -106,7 +106,6 @@ fn fail_over(decides_alone: bool, reason: &str) {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_standby_takes_over_after_each_failure_of_the_primary() {
     let names: Vec<String> = (1..20).map(|n| format!("web-{n}")).collect();
     let aliases: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -153,7 +152,6 @@ fn the_standby_takes_over_after_each_failure_of_the_primary() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn three_clusters_keep_their_order_and_agree_on_a_wait_after_restarts() {
     let settings = "  order: [cluster-3, cluster-2, cluster-1]\n  returnAfter: 10m\n";
     let configure = |setup: &mut Setup| setup.zone_settings = settings.to_owned();
@@ -197,7 +195,6 @@ fn three_clusters_keep_their_order_and_agree_on_a_wait_after_restarts() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn clients_get_the_working_cluster_by_majority() {
     fail_over(
         false,
@@ -206,7 +203,6 @@ fn clients_get_the_working_cluster_by_majority() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn clients_get_the_working_cluster_from_instances_that_decide_alone() {
     fail_over(true, "down, so only names without a better cluster still get");
 }

@@ -1,11 +1,14 @@
 //! Answers by their first cluster, in the metrics and for the status page.
 
-use signpost_testkit::signpost::metric;
+use std::fs;
 
-use super::*;
+use signpost_testkit::client::DnsClient;
+use signpost_testkit::dig::third_octets;
+use signpost_testkit::fixtures::hosts::{CLAIMS, HostFiles, ZONE_FILE, application, get_json, route, shop};
+use signpost_testkit::signpost::{START_TIMEOUT, Signpost, http_get, metric};
+use signpost_testkit::{check_equal, wait_for};
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn answers_are_counted_for_the_cluster_of_their_first_address() {
     let files = HostFiles::new();
     fs::write(files.path("example.com.zone"), format!("{ZONE_FILE}www CNAME shop\n")).expect("the file is writable");
@@ -15,9 +18,9 @@ fn answers_are_counted_for_the_cluster_of_their_first_address() {
     let signpost = Signpost::start(&files.setup(&clusters, CLAIMS));
     let mut expected = [0_u32; 3];
     // So few answers are all sampled.
-    for transport in ["+notcp", "+tcp"] {
-        let dig = Dig::at(signpost.ports.external).with(transport);
-        let query = |name, rtype| dig.query(&format!("{name}.example.com"), rtype).expect("an answer");
+    let udp = DnsClient::at(signpost.ports.external);
+    for client in [udp, udp.over_tcp()] {
+        let query = |name, rtype| client.query(&format!("{name}.example.com"), rtype).expect("an answer");
         for (uncounted, rtype) in [("legacy.apps", "A"), ("missing", "A"), ("shop", "CAA"), ("shop", "AAAA")] {
             query(uncounted, rtype);
         }

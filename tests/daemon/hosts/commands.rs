@@ -1,6 +1,13 @@
 //! Explanations, lists and directives for valid host names.
 
-use super::*;
+use serde_json::json;
+use signpost_testkit::client::DnsClient;
+use signpost_testkit::fixtures::hosts::{
+    CLAIMS, HostFiles, application, assert_contains, expect_clusters, gateway, get_json, listed, reconfigure, route,
+    run, shop,
+};
+use signpost_testkit::signpost::{START_TIMEOUT, Signpost};
+use signpost_testkit::{check_equal, wait_for};
 
 /// Starts three clusters. The Gateway of the second is not programmed, and the third has no ready pod.
 fn start_degraded(files: &HostFiles) -> Signpost {
@@ -21,7 +28,6 @@ const NOT_PROGRAMMED: &str = "Gateway infra/public is not programmed (reason: Pe
 const NO_ENDPOINT: &str = "HTTPRoute shop/web has no ready endpoint in the Service shop/web";
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn explanations_name_the_objects_and_why_they_are_not_ready() {
     let files = HostFiles::new();
     let signpost = start_degraded(&files);
@@ -90,7 +96,6 @@ fn lists_have_host_names_but_not_their_backend_services() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_drain_removes_one_host_name_from_one_cluster() {
     let files = HostFiles::new();
     let mut clusters = [1, 2].map(shop);
@@ -138,7 +143,6 @@ fn a_drain_removes_one_host_name_from_one_cluster() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_reload_applies_new_claims() {
     let files = HostFiles::new();
     let objects = [shop(1), application("blog", true), vec![route("blog", "web", "blog.example.com")]].concat();
@@ -146,7 +150,7 @@ fn a_reload_applies_new_claims() {
     let expect = |served: &str, rejected: &str| {
         expect_clusters(&signpost, &format!("{served}.example.com"), &[1]);
         wait_for("no address", START_TIMEOUT, || {
-            let reply = Dig::at(signpost.ports.external).query(&format!("{rejected}.example.com"), "A")?;
+            let reply = DnsClient::at(signpost.ports.external).query(&format!("{rejected}.example.com"), "A")?;
             check_equal(reply.answer, Vec::new())
         });
         let status = run(&signpost, &["status"]);

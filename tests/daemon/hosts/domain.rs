@@ -1,81 +1,20 @@
 //! Zones with a `domain`: host names that reach Signpost through a CNAME record in a zone on other name servers.
 
+use std::fs;
+
 use hickory_proto::rr::RecordType;
+use serde_json::json;
 use signpost::daemon::Offline;
 use signpost_core::dns::names::Name;
 use signpost_core::model::View;
 use signpost_core::table::Publisher;
 use signpost_core::test_support::{TestServer, key, load_balancer};
-use signpost_testkit::resolvers::{DnsServer, DnsServerConfig};
+use signpost_testkit::fixtures::hosts::{
+    HostFiles, application, assert_contains, expect_clusters, quoted, reconfigure, route, run, shop, start_with_domain,
+};
 use signpost_testkit::signpost::ZONE;
-use signpost_testkit::{free_port, loopback, repository};
-
-use super::*;
-
-/// Starts two clusters with these further objects in the first. The federation zone contains the zone for example.com.
-fn start(files: &HostFiles, objects: Vec<Value>) -> Signpost {
-    let mut setup = files.setup(&[[shop(1), objects].concat(), shop(2)], "");
-    setup.zone_settings = format!("- {{name: hosts.{ZONE}, schema: hosts, domain: example.com, {CLAIMS}}}\n");
-    setup.records = "hosts NS ns1\n".to_owned();
-    setup.clusters[0].export = "all";
-    Signpost::start(&setup)
-}
-
-/// Returns the text in the first pair of backquotes after `start`.
-fn quoted<'t>(text: &'t str, start: &str) -> &'t str {
-    text.split_once(start).and_then(|(_, rest)| rest.split('`').nth(1)).unwrap_or_else(|| panic!("{start}: {text}"))
-}
 
 #[test]
-#[ignore = "needs Debian packages and the test bed: run `make test`"]
-fn a_new_name_needs_only_its_route_and_one_record() {
-    let files = HostFiles::new();
-    let signpost = start(&files, vec![route("shop", "forgotten", "forgotten.example.com")]);
-    fs::write(files.path("cluster-2/new.yaml"), route("shop", "new", "new.example.com").to_string()).unwrap();
-    expect_clusters(&signpost, &format!("new.hosts.{ZONE}"), &[2]);
-    let records = ["shop.example.com", "new.example.com", "x.apps.example.com"]
-        .map(|name| format!("{}\n", quoted(&run(&signpost, &["explain", name]), "through the record")));
-    let text = format!("$TTL 60\n@ SOA ns host 1 3600 600 86400 60\n@ NS ns.invalid.\n{}", records.concat());
-    let parent = DnsServer::start(&DnsServerConfig::Nsd { zone: "example.com", text: &text });
-    let (own, hosts) = (signpost.ports.external, format!("hosts.{ZONE}"));
-    let stubs = [("example.com", parent.address), (ZONE, own), (&hosts, own)]
-        .map(|(zone, server)| format!("stub-zone:\n  name: {zone}\n  stub-addr: 127.0.0.1@{}\n", server.port()));
-    let resolver = DnsServer::start(&DnsServerConfig::Unbound { text: &stubs.concat() });
-    let expect = |server, name: &str, clusters: &[u8]| {
-        wait_for(name, START_TIMEOUT, || {
-            check_equal(Vec::from_iter(third_octets(&Dig::at(server).addresses(name, "A")?)), clusters.to_vec())
-        });
-    };
-    for (name, clusters) in
-        [("shop.example.com", &[1, 2][..]), ("new.example.com", &[2]), ("a.b.apps.example.com", &[1, 2])]
-    {
-        expect(resolver.address, name, clusters);
-        assert_contains(
-            &Dig::at(resolver.address).query(name, "HTTPS").unwrap().data().concat(),
-            &["1 . alpn=", "104.16.2.1"],
-        );
-    }
-
-    let sections = format!("resolvers: ['{}']\n", resolver.address);
-    reconfigure(&signpost, |text| text.replace("domain: ", "internalMode: nearest, domain: ") + &sections);
-    let missing = format!("for 1 host name: add `forgotten.example.com. CNAME forgotten.{hosts}.`\n");
-    assert_contains(&signpost.run_with_status(&["diagnose"]).1, &[&missing]);
-
-    // With the documented line, pods get the answer for their own cluster.
-    let page = fs::read_to_string(repository().join("docs/hosts.md")).unwrap();
-    let rewrite = quoted(&page, "add the line").replace("fed.example.com", ZONE);
-    let (port, upstream, stub) = (free_port(), resolver.address, signpost.ports.internal);
-    let text = format!(
-        ".:{port} {{\nbind 127.0.0.1\n{rewrite}\ncache 30\nforward example.com {upstream}\n}}\n\
-         {ZONE}:{port} {{\nbind 127.0.0.1\nforward . {stub}\n}}\n"
-    );
-    let cluster_dns = DnsServer::start_on(&DnsServerConfig::Corefile { text: &text }, loopback(port));
-    expect(cluster_dns.address, "shop.example.com", &[1]);
-    signpost.stop();
-}
-
-#[test]
-#[ignore = "needs dig: run `make test`"]
 fn the_fixes_in_the_status_make_names_work() {
     let files = HostFiles::new();
     let mut silent = route("shop", "silent", "silent.example.org");
@@ -86,7 +25,7 @@ fn the_fixes_in_the_status_make_names_work() {
         route("blog", "web", "blog.example.com"),
         silent,
     ];
-    let signpost = start(&files, [routes, application("blog", true)].concat());
+    let signpost = start_with_domain(&files, [routes, application("blog", true)].concat());
     let status = run(&signpost, &["status"]);
     assert_contains(&status, &["note       cluster-1: no zone serves a.example.org, example.net, which is normal"]);
     let (zone, rule) = (quoted(&status, "add the zone"), quoted(&status, "of the zone"));
@@ -110,10 +49,9 @@ fn the_fixes_in_the_status_make_names_work() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn all_commands_accept_all_forms_of_a_name() {
     let files = HostFiles::new();
-    let signpost = start(&files, Vec::new());
+    let signpost = start_with_domain(&files, Vec::new());
     let (service, owner) = (format!("web.shop.{ZONE}"), format!("shop.hosts.{ZONE}"));
     for forms in [&["shop/web", "web.shop", &service][..], &["shop.example.com", "Shop.Example.com.", &owner]] {
         for &name in forms {

@@ -1,9 +1,16 @@
 //! Invalid input: `check`, the log, `explain` and the status name the object and the reason.
 
-use signpost_core::index::ObjectKind;
-use signpost_testkit::scripted_api::ScriptedApi;
+use std::fs;
 
-use super::*;
+use serde_json::json;
+use signpost_core::index::ObjectKind;
+use signpost_testkit::client::DnsClient;
+use signpost_testkit::fixtures::hosts::{
+    CLAIMS, HostFiles, assert_contains, clusters_with_ignored_claims, expect_clusters, get_json, listed, run, shop,
+};
+use signpost_testkit::scripted_api::ScriptedApi;
+use signpost_testkit::signpost::{MemberSource, START_TIMEOUT, Signpost};
+use signpost_testkit::wait_for;
 
 /// Route whose host name is not served as it asks.
 struct InvalidCase {
@@ -13,6 +20,7 @@ struct InvalidCase {
     reason: &'static str,
 }
 
+/// Routes in [`clusters_with_ignored_claims`].
 const CASES: [InvalidCase; 7] = [
     InvalidCase {
         query: ("login.example.com", "NXDOMAIN"),
@@ -51,25 +59,10 @@ const CASES: [InvalidCase; 7] = [
     },
 ];
 
-/// Returns two clusters with the objects of [`CASES`].
-pub(super) fn clusters() -> [Vec<Value>; 2] {
-    let mut younger = route("blog", "younger", "shared.example.com");
-    younger["metadata"]["creationTimestamp"] = json!("2026-02-01T00:00:00Z");
-    let mut lost = route("shop", "lost", "lost.example.com");
-    lost["spec"]["parentRefs"][0]["name"] = json!("gone");
-    let mut unnamed = lost.clone();
-    (unnamed["metadata"]["name"], unnamed["spec"]["hostnames"]) = (json!("unnamed"), json!([]));
-    let first = vec![route("shop", "older", "shared.example.com"), route("shop", "elsewhere", "shop.example.org")];
-    let forbidden = [route("blog", "login", "login.example.com"), route("blog", "users", "*.users.example.com")];
-    let second = [vec![younger, lost, unnamed], forbidden.into(), application("blog", true)].concat();
-    [[shop(1), first].concat(), [shop(2), second].concat()]
-}
-
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn ignored_claims_are_reported_and_affect_no_other_name() {
     let files = HostFiles::new();
-    let signpost = Signpost::start(&files.setup(&clusters(), CLAIMS));
+    let signpost = Signpost::start(&files.setup(&clusters_with_ignored_claims(), CLAIMS));
     expect_clusters(&signpost, "shop.example.com", &[1, 2]);
     expect_clusters(&signpost, "x.apps.example.com", &[1, 2]);
     expect_clusters(&signpost, "shared.example.com", &[1]);
@@ -77,7 +70,7 @@ fn ignored_claims_are_reported_and_affect_no_other_name() {
         ["", "state=notExported"].map(|filter| format!("{:#}", get_json(&signpost, &format!("/services?{filter}"))));
     let reports = [("check", run(&signpost, &["check"])), ("list", list.concat())];
     for InvalidCase { query: (name, rcode), object, reason } in CASES {
-        assert_eq!(Dig::at(signpost.ports.external).query(name, "A").expect("an answer").status, rcode, "{name}");
+        assert_eq!(DnsClient::at(signpost.ports.external).query(name, "A").expect("an answer").status, rcode, "{name}");
         let explanations = [
             ("explain", run(&signpost, &["explain", name])),
             ("explain --offline", run(&signpost, &["explain", name, "--offline"])),
@@ -109,7 +102,6 @@ fn ignored_claims_are_reported_and_affect_no_other_name() {
 }
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn missing_crds_are_a_note_and_missing_permissions_a_problem() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let files = HostFiles::new();

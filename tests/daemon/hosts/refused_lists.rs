@@ -1,11 +1,14 @@
 //! Restarts and reloads while the API server refuses lists.
 
-use signpost_testkit::scripted_api::{ApiRequest, ObjectKind, ScriptedApi};
+use std::fs;
 
-use super::*;
+use serde_json::json;
+use signpost_testkit::fixtures::hosts::{CLAIMS, HostFiles, application, expect_clusters, reconfigure, run};
+use signpost_testkit::scripted_api::{ApiRequest, ObjectKind, ScriptedApi};
+use signpost_testkit::signpost::{MemberSource, START_TIMEOUT, Signpost};
+use signpost_testkit::{check_equal, wait_for};
 
 #[test]
-#[ignore = "needs dig: run `make test`"]
 fn a_refused_list_empties_neither_answers_nor_snapshots() {
     const HOST: &str = "shop.example.com";
     let (files, runtime) = (HostFiles::new(), tokio::runtime::Runtime::new().expect("a runtime"));

@@ -8,6 +8,8 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use hickory_proto::op::Message;
 use quinn::crypto::rustls::QuicClientConfig;
+use signpost_testkit::demo::DEADLINE;
+use signpost_testkit::fixtures::encrypted::SERVER_NAME;
 use signpost_testkit::loopback;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
 use tokio::net::TcpStream;
@@ -17,8 +19,6 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
-
-use super::{DEADLINE, SERVER_NAME};
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
 

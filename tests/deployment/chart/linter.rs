@@ -53,7 +53,6 @@ fn findings(manifests: &str) -> BTreeSet<(String, String, String)> {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_linter_finds_only_the_accepted_exceptions() {
     let exceptions: BTreeSet<_> =
         EXCEPTIONS.iter().map(|&(kind, check, text)| (kind.to_owned(), check.to_owned(), text.to_owned())).collect();
@@ -70,7 +69,6 @@ fn the_linter_finds_only_the_accepted_exceptions() {
 
 /// Proves that the linter notices weaker settings.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_linter_detects_weakened_settings() {
     let whole = documents(&chart(PUBLIC));
     let plain = findings(&chart(PUBLIC));

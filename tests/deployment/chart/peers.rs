@@ -78,7 +78,6 @@ fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn pods_read_their_own_cluster_and_serve_it_before_they_are_ready() {
     for variant in VARIANTS {
         assert!(!chart(variant).contains("peer"), "the example has no peers");
@@ -107,7 +106,6 @@ fn pods_read_their_own_cluster_and_serve_it_before_they_are_ready() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn a_cluster_without_an_address_only_reads() {
     let release = PeerRelease::render("office", "chart.mode=serve").unwrap();
     release.assert_no_port();
@@ -116,7 +114,6 @@ fn a_cluster_without_an_address_only_reads() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_mode_publish_gets_only_the_roles_that_its_cluster_needs() {
     let roles = ["ClusterRole/signpost", "Role/signpost", "Role/signpost-publish", "Role/signpost-voter"];
     let hub =
@@ -134,7 +131,6 @@ fn the_mode_publish_gets_only_the_roles_that_its_cluster_needs() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn values_with_which_the_pods_would_not_start_are_rejected() {
     for (cluster, set, reason) in [
         ("", "chart.mode=serve", "cluster: to read the peer \"berlin\", name the cluster"),

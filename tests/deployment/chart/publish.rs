@@ -17,7 +17,6 @@ fn render(namespace: &str, set: &str) -> Vec<Value> {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_mode_publish_has_no_dns_ports_and_only_its_own_permissions() {
     let (objects, rights): (Vec<Value>, Vec<Value>) =
         render("signpost", "chart.namespace.create=true").into_iter().partition(|object| {
@@ -36,7 +35,6 @@ fn the_mode_publish_has_no_dns_ports_and_only_its_own_permissions() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_configuration_is_valid_and_publishes_to_the_namespace_of_the_release() {
     let config = |set: &str| -> Value {
         let secret = render("dns", set).into_iter().find(|object| object["kind"] == "Secret").expect("a Secret");
@@ -64,7 +62,6 @@ fn the_configuration_is_valid_and_publishes_to_the_namespace_of_the_release() {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn the_documented_installation_creates_pods() {
     let cluster = Cluster::start("hub");
     let page = fs::read_to_string(project_path("docs/providers.md")).expect("the file exists");

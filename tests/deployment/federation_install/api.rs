@@ -54,7 +54,7 @@ webhooks:
 ";
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
+#[ignore = "slow: run `make release-check`"]
 fn the_federation_api_accepts_what_a_cluster_accepts() {
     let clusters = [Cluster::start_with("cluster-1", Controllers::None)];
     let terminal = Terminal::new(&clusters);

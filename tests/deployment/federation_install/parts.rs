@@ -163,7 +163,7 @@ fn check_peer_authentication(part: &Part) {
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
+#[ignore = "slow: run `make release-check`"]
 fn writes_copies_and_replace_continue_after_the_loss_of_a_cluster_with_the_leader() {
     let mut federation = Federation::install();
     federation.start();
@@ -213,7 +213,7 @@ fn writes_copies_and_replace_continue_after_the_loss_of_a_cluster_with_the_leade
 }
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
+#[ignore = "slow: run `make release-check`"]
 fn certificates_of_different_federations_are_not_mixed() {
     let clusters = Cluster::start_all(&NAMES[..2]);
     let terminal = Terminal::new(&clusters);

@@ -55,7 +55,7 @@ impl Pod {
         // Only the image of Signpost has an entry point.
         let program = match container["command"][0].as_str() {
             Some(command) => testbed_directory().join(command),
-            None => PathBuf::from(env!("CARGO_BIN_EXE_signpost")),
+            None => PathBuf::from(signpost_testkit::signpost::program()),
         };
         let options = ProcessOptions { name, program: &program, arguments, directory: root.path(), namespace: None };
         Pod { process: Process::start(options), container, address, root }

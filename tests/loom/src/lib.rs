@@ -17,7 +17,7 @@ mod arena;
 #[path = "../../../crates/core/src/table/map.rs"]
 mod map;
 #[rustfmt::skip]
-#[allow(dead_code, reason = "the models do not use every function")]
+#[allow(dead_code, unused_mut, reason = "the models do not use every function, and no huge pages")]
 #[path = "../../../crates/core/src/memory.rs"]
 mod memory;
 mod shim;

@@ -1,6 +1,5 @@
 //! Pods of Signpost for which `kubectl port-forward` and `kubectl exec` lead to processes on this machine.
 
-use std::env;
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -8,7 +7,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{Cluster, START_TIMEOUT, User, testbed_directory};
+use super::{Cluster, START_TIMEOUT, User};
 use crate::namespace::NetworkNamespace;
 use crate::process::{Process, ProcessOptions};
 use crate::{free_port, loopback, wait_for};
@@ -50,7 +49,9 @@ impl<'c> Kubelet<'c> {
                 "daemonEndpoints": {"kubeletEndpoint": {"Port": port}},
             },
         });
-        cluster.apply(&(exec_policy(directory) + &documents(pods.iter().map(PodProcess::manifest).chain([node]))));
+        cluster.apply_mutating_policies(
+            &(exec_policy(directory) + &documents(pods.iter().map(PodProcess::manifest).chain([node]))),
+        );
         pods.iter().for_each(|pod| pod.write_program(directory));
         let rules = documents(pods.iter().flat_map(PodProcess::kwok_rules));
         fs::write(directory.join("kubelet.yaml"), rules).expect("the directory is writable");
@@ -73,11 +74,6 @@ impl<'c> Kubelet<'c> {
             cluster.try_kubectl(&["-n", "signpost", "exec", pods[0].name, "--", "/signpost", "--version"])
         });
         kubelet
-    }
-
-    /// Returns a value for PATH with which programs find kubectl.
-    pub fn search_path() -> String {
-        format!("{}:{}", testbed_directory().display(), env::var("PATH").expect("PATH is set"))
     }
 
     /// Runs kubectl for the node and all its Pods.

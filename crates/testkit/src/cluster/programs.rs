@@ -2,18 +2,23 @@
 
 use std::env;
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use super::credentials::{User, kubeconfig_path};
 use super::{Controllers, Environment};
 use crate::loopback;
-use crate::process::{Process, ProcessOptions};
+use crate::process::{Process, ProcessOptions, run_to_end};
 
 const BASIC_CONTROLLERS: &str = "endpointslice-controller,deployment-controller,replicaset-controller,\
     statefulset-controller,replicationcontroller-controller,namespace-controller,garbage-collector-controller,\
     serviceaccount-token-controller";
 const APPLICATION_CONTROLLERS: &str = "serviceaccount-controller,job-controller,daemonset-controller,\
     persistentvolume-binder-controller,persistentvolumeclaim-protection-controller";
+
+/// Minor versions of Kubernetes in which MutatingAdmissionPolicy is in beta, and off by default.
+const BETA_POLICIES: RangeInclusive<u32> = 34..=35;
 
 pub(super) fn start_etcd(programs: &Programs, directory: &Path, port: u16) -> Process {
     let url = format!("http://{}", loopback(port));
@@ -50,6 +55,10 @@ pub(super) fn start_api(
         "--service-cluster-ip-range=10.96.0.0/12".to_string(),
         "--shutdown-delay-duration=0".to_string(),
     ];
+    if BETA_POLICIES.contains(&programs.minor_version) {
+        arguments.push("--feature-gates=MutatingAdmissionPolicy=true".to_string());
+        arguments.push("--runtime-config=admissionregistration.k8s.io/v1beta1=true".to_string());
+    }
     match controllers {
         Controllers::Namespaces => {
             let names = ["--service-node-port-range", "--allow-privileged", "--disable-admission-plugins"];
@@ -115,7 +124,8 @@ pub(super) struct Programs {
     pub(super) api: PathBuf,
     pub(super) manager: PathBuf,
     pub(super) kwok: PathBuf,
-    pub(super) kubectl: PathBuf,
+    /// Minor version of the API server, such as 34.
+    pub(super) minor_version: u32,
     pub(super) environment: Environment,
 }
 
@@ -140,10 +150,15 @@ impl Programs {
             api: need("kube-apiserver")?,
             manager: need("kube-controller-manager")?,
             kwok: need("kwok")?,
-            // `make testbed` builds kubectl only if the machine has none.
-            kubectl: find("kubectl").unwrap_or_else(|| PathBuf::from("kubectl")),
+            minor_version: read_minor_version(&need("kube-apiserver")?)?,
             environment: Environment::default(),
         })
+    }
+
+    /// Returns the API version of MutatingAdmissionPolicy, with which the tests replace the scheduler. Versions of
+    /// Kubernetes before 1.34 have neither of the two.
+    pub(super) fn policy_version(&self) -> &'static str {
+        if BETA_POLICIES.contains(&self.minor_version) { "v1beta1" } else { "v1" }
     }
 
     /// Returns the files that define how kwok changes nodes and Pods.
@@ -154,6 +169,13 @@ impl Programs {
         });
         entries.map(|entry| entry.expect("the directory is readable").path()).collect()
     }
+}
+
+fn read_minor_version(api: &Path) -> Result<u32, String> {
+    // The output is like "Kubernetes v1.34.3".
+    let version = run_to_end(Command::new(api).arg("--version"), "")?;
+    let minor = version.split('.').nth(1).and_then(|minor| minor.parse().ok());
+    minor.ok_or_else(|| format!("{} has the unknown version {version}", api.display()))
 }
 
 /// Reports whether the benchmark `name` can start clusters. Missing programs are an error, or with `quick` a
@@ -171,4 +193,9 @@ pub fn can_start(name: &str, quick: bool) -> Result<bool, String> {
 /// Returns the directory with the programs from `make testbed`.
 pub fn testbed_directory() -> PathBuf {
     crate::repository().join("target/testbed")
+}
+
+/// Returns a value for PATH with which programs find kubectl, Helm and the rest of the test bed.
+pub fn search_path() -> String {
+    format!("{}:{}", testbed_directory().display(), env::var("PATH").expect("PATH is set"))
 }

@@ -5,7 +5,6 @@ use super::*;
 const DB: &str = "statefulset/db";
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn data_stays_where_it_is() {
     let federation = federation();
     define(&federation, "Database", "example.org");

@@ -8,7 +8,6 @@ const WEB: &str = "deployment/web";
 
 /// Most of the five minutes are waits, so the test has its own clusters and runs beside the others.
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn namespaces_without_state_leave_a_lost_member_and_return() {
     let federation = Federation::start(&["cluster-1", "cluster-2"]);
     define(&federation, "Certificate", "cert-manager.io");

@@ -5,7 +5,6 @@ use super::*;
 const WEB: &str = "deployment/web";
 
 #[test]
-#[ignore = "needs the test bed: run `make test`"]
 fn releases_and_autoscalers_work_as_in_one_cluster() {
     let federation = federation();
     define(&federation, "ScaledObject", "keda.sh");

@@ -1,0 +1,173 @@
+//! Game day: the operator installs Signpost in two clusters, and users send requests during failures and maintenance.
+
+use std::time::Duration;
+
+use signpost_testkit::image::Image;
+use signpost_testkit::nodes::Node;
+use signpost_testkit::validators::ROOT;
+use signpost_testkit::{check_equal, wait_for};
+
+use self::Expect::{Failover, NoFailure};
+use super::clients::{Client, Request, uptime};
+use super::{DEADLINE, IMAGE, World, add_ingress, documented_commands};
+
+/// TTL of the application's name. With the shortest one, caches hide the fewest wrong answers and lost queries.
+pub const TTL: Duration = Duration::from_secs(5);
+/// Longest time until Signpost's answers reflect a failure (docs/voting.md).
+const DETECTION: Duration = Duration::from_secs(4);
+/// Time for which a cache can exceed the TTL, because it counts whole seconds.
+const TTL_ROUNDING: Duration = Duration::from_secs(1);
+/// Time for which all requests must reach the expected cluster before the next event. It is longer than the TTL
+/// and than the timeout of a request.
+const STEADY: Duration = Duration::from_secs(8);
+
+/// Expectations for the clients of [`Users`] while both clusters serve.
+const AT_HOME: [Expect; 3] = [NoFailure("berlin"), NoFailure("oregon"), NoFailure("oregon")];
+
+/// Outcome that a client expects from an event.
+#[derive(Clone, Copy)]
+enum Expect {
+    /// No request fails, and the requests end up in this cluster.
+    NoFailure(&'static str),
+    /// Requests may fail for the detection time plus the TTL. This cluster serves all later ones.
+    Failover(&'static str),
+}
+
+/// Pod in berlin, pod in oregon, and client on the Internet near oregon.
+struct Users<'w> {
+    clients: [Client<'w>; 3],
+    /// Number of requests of each client that belong to earlier events.
+    checked: [usize; 3],
+}
+
+#[test]
+fn requests_fail_only_until_a_failure_is_detected_and_the_ttl_ends() {
+    let world = World::start(2);
+    install_and_delegate(&world);
+    let berlin = &world.nodes[0];
+    let oregon = &world.nodes[1];
+    let clients =
+        [Client::start_in_pod(berlin), Client::start_in_pod(oregon), Client::start_on_internet(&world.internet)];
+    let mut users = Users { clients, checked: [0; 3] };
+    users.observe("normal operation", AT_HOME);
+
+    kill_application(oregon);
+    users.observe("the pods in oregon die", [NoFailure("berlin"), Failover("berlin"), Failover("berlin")]);
+    oregon.kubectl(&["-n", "shop", "scale", "deployment/cart", "--replicas=1"]);
+    users.observe("the pods return", AT_HOME);
+
+    oregon.cut_off();
+    let failed = users.observe("oregon is cut off", [NoFailure("berlin"), NoFailure("oregon"), Failover("berlin")]);
+    assert!(failed > 0, "the clients do not notice failures");
+    oregon.reconnect();
+    users.observe("oregon returns", AT_HOME);
+
+    let [status, explain, drain, undrain, history] = documented_commands("Operate");
+    world.assert_prints(drain, "using the pod");
+    users.observe("oregon is drained", [NoFailure("berlin"); 3]);
+    for command in [status, explain, undrain, history] {
+        world.assert_prints(command, "using the pod");
+    }
+    users.observe("the drain ends", AT_HOME);
+
+    upgrade(&world);
+    users.observe("Signpost is upgraded", AT_HOME);
+}
+
+fn install_and_delegate(world: &World) {
+    let records = world.install();
+    let findings = "signpost diagnose | grep parent";
+    world.wait_for_output(findings, "does not delegate to ns-berlin.fed.example.com.:");
+    world.delegate(&records.replace("104.16.2.53", "104.16.1.53"));
+    world.wait_for_output(findings, "does not delegate to ns-oregon.fed.example.com. at 104.16.2.53");
+    world.delegate(&records);
+    world.check_answers(2);
+    let [_build, _push, _init, diagnose] = documented_commands("Install");
+    world.wait_for_output(diagnose, &format!("{ROOT} delegates to all name servers"));
+
+    // The parent zone has the page's record for this name, and the route needs no other change.
+    add_ingress(&world.nodes[1], "blog");
+    world.wait_for_validated("blog.example.com", &world.nodes[1]);
+}
+
+/// Kills the web server without warning, and keeps Kubernetes from replacing it.
+fn kill_application(node: &Node) {
+    node.run("pkill -KILL -f '^/busybox httpd'; kubectl -n shop scale deployment/cart --replicas=0");
+}
+
+/// Installs the same program under another tag, and waits until all old pods have ended.
+fn upgrade(world: &World) {
+    let image = Image::signpost(&IMAGE.replace("0.1.0", "0.1.1"));
+    for node in &world.nodes {
+        node.import(&image);
+    }
+    let [apply] = documented_commands("Change the configuration");
+    world.run(&format!("sed -i '/^  image:/s/0.1.0/0.1.1/' signpost.yaml; {apply}"));
+    for node in &world.nodes {
+        wait_for(&format!("only new pods in {}", node.name), DEADLINE, || {
+            let images =
+                node.try_kubectl(&["-n", "signpost", "get", "pods", "-o", "jsonpath={.items[*].spec..image}"])?;
+            check_equal(images, format!("{0} {0}", image.name))
+        });
+    }
+}
+
+impl Users<'_> {
+    /// Waits until the clients are steady after an event that has just happened. Checks all requests since the previous
+    /// event, and returns the number of failed ones.
+    fn observe(&mut self, event: &str, expectations: [Expect; 3]) -> usize {
+        let event_time = uptime();
+        let mut all_failed = 0;
+        for (index, expected) in expectations.into_iter().enumerate() {
+            let client = &self.clients[index];
+            let context = format!("{event}: {}", client.name());
+            let requests = wait_for(&context, DEADLINE, || {
+                let mut requests = client.requests().split_off(self.checked[index]);
+                requests.sort_by_key(|request| request.start);
+                check_steady(&requests, expected.cluster(), event_time).map(|()| requests)
+            });
+            self.checked[index] += requests.len();
+
+            let failed: Vec<&Request> = requests.iter().filter(|request| request.result.is_err()).collect();
+            let last = failed.last().map(|request| request.start.saturating_sub(event_time));
+            println!(
+                "{context}: {} of {} requests failed; start of the last one: {last:?}",
+                failed.len(),
+                requests.len()
+            );
+            let violations: Vec<&Request> =
+                requests.iter().filter(|request| !expected.allows(request, event_time)).collect();
+            assert!(violations.is_empty(), "{context}, at {event_time:?}: {violations:#?}");
+            all_failed += failed.len();
+        }
+        all_failed
+    }
+}
+
+impl Expect {
+    fn cluster(self) -> &'static str {
+        match self {
+            NoFailure(cluster) | Failover(cluster) => cluster,
+        }
+    }
+
+    fn allows(self, request: &Request, event_time: Duration) -> bool {
+        match self {
+            NoFailure(_) => request.result.is_ok(),
+            Failover(cluster) => {
+                request.start < event_time + DETECTION + TTL + TTL_ROUNDING || request.is_served_by(cluster)
+            }
+        }
+    }
+}
+
+/// Succeeds if `cluster` has served the last requests for the time [`STEADY`], all of them after the event.
+fn check_steady(requests: &[Request], cluster: &str, event_time: Duration) -> Result<(), String> {
+    let last = requests.last().ok_or("no request has finished")?;
+    let series =
+        requests.iter().rev().take_while(|request| request.start > event_time && request.is_served_by(cluster));
+    match series.last() {
+        Some(first) if last.start - first.start >= STEADY => Ok(()),
+        _ => Err(format!("expected {cluster}; the last request is {last:?}")),
+    }
+}
