@@ -19,6 +19,8 @@ use crate::setup::Environment;
 
 /// Deadline for servers and answers, on a loaded host.
 const DEADLINE: Duration = Duration::from_secs(60);
+/// Starts of the commands that only read from the server. They are repeated until their output is right.
+const QUERIES: [&str; 5] = ["dig ", "signpost explain ", "signpost dump ", "signpost status", "signpost history"];
 /// The reader's configuration. docs/setup.md contains it, and changes its listeners later.
 pub const CONFIG: &str = "signpost.yaml";
 
@@ -88,6 +90,14 @@ impl Walkthrough {
         if let Some(prepare) = step.and_then(|step| step.prepare) {
             prepare(self)?;
         }
+        // A ready server can still answer from its snapshots, and it sees each change in a cluster a moment later.
+        if QUERIES.iter().any(|query| item.key().starts_with(query)) {
+            return try_wait_for(DEADLINE, || self.run_and_check(item, step));
+        }
+        self.run_and_check(item, step)
+    }
+
+    fn run_and_check(&mut self, item: &Item, step: Option<&Step>) -> Outcome {
         let result = match &item.content {
             Content::Command { text, output } => {
                 let command = step.and_then(|step| step.run_as).unwrap_or(text);
