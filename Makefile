@@ -11,7 +11,7 @@ TESTBED := $(CURDIR)/target/testbed
 
 export CARGO
 
-.PHONY: help e2e release-check lint packages testbed budget bench bench-peers bench-xdp static image dist
+.PHONY: help e2e release-check lint packages testbed testbed-newest budget bench bench-peers bench-xdp static image dist
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -20,10 +20,10 @@ e2e: testbed ## test the optimised program with real API servers, nodes, resolve
 	tests/run.sh $(JOBS)
 
 release-check: export SIGNPOST_PROGRAM := $(CURDIR)/target/image/signpost
-release-check: testbed static ## run the long and rare tests: simulations, installations, other versions of Kubernetes, Istio
-	tests/testbed/build.sh $(TESTBED) oldest_kubernetes newest_kubernetes
+release-check: testbed-newest static ## run the long and rare tests: simulations, installations, other versions of Kubernetes, Istio
+	tests/testbed/build.sh $(TESTBED) oldest_kubernetes
 	$(CARGO) test --locked --release --lib --test answer -- --include-ignored --skip manual_
-	KUBEBUILDER_ASSETS=$(TESTBED)/oldest tests/run.sh kube_source deployment
+	KUBEBUILDER_ASSETS=$(TESTBED)/oldest tests/run.sh oldest_source deployment
 	KUBEBUILDER_ASSETS=$(TESTBED)/newest tests/run.sh
 	KUBEBUILDER_ASSETS=$(TESTBED)/newest tests/run.sh installations
 	tests/run.sh istio_gateways istio_mesh
@@ -38,6 +38,9 @@ packages: ## install the missing Debian packages of tests/apt-packages.txt; uses
 
 testbed: packages ## install the programs that the tests need, such as kube-apiserver, into target/testbed
 	tests/testbed/build.sh $(TESTBED)
+
+testbed-newest: testbed ## also build the version of Kubernetes that the federation API uses (10 minutes)
+	tests/testbed/build.sh $(TESTBED) newest_kubernetes
 
 budget: packages ## compare the CPU instructions per query with benches/instructions/budget.txt
 	$(CARGO) bench --locked --package signpost --no-default-features --bench instructions

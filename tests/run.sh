@@ -38,6 +38,8 @@ jobs_of_e2e() {
 
 # These jobs run only if they are named, as `make release-check` does.
 jobs_of_release_check() {
+    # In Kubernetes 1.29, a list causes no bookmarks.
+    job oldest_source normal clusters kube_source:: --skip a_list_triggers_bookmarks
     job installations isolated deployment --ignored
     job istio_gateways istio gateways
     job istio_mesh istio mesh

@@ -32,8 +32,10 @@ fail() {
 
 # find_program NAME: prints the path of a program of the test bed, or of one in PATH.
 find_program() {
-    local directory
-    for directory in "${KUBEBUILDER_ASSETS:-}" "$root/target/testbed"; do
+    local directory testbed=$root/target/testbed
+    # The federation API needs a newer Kubernetes than the default of the test bed.
+    if [[ $1 == kube-* ]]; then testbed=$testbed/newest; fi
+    for directory in "${KUBEBUILDER_ASSETS:-}" "$testbed"; do
         if [[ -n $directory && -x $directory/$1 ]]; then
             echo "$directory/$1"
             return
@@ -53,7 +55,7 @@ for program in "${servers[@]}"; do
         for engine in docker podman none; do
             if [[ $engine != none ]] && "$engine" info >/dev/null 2>&1; then break; fi
         done
-        [[ $engine != none ]] || fail "found neither $program nor a running docker or podman: start one of them, or run \`make testbed\`"
+        [[ $engine != none ]] || fail "found neither $program nor a running docker or podman: start one of them, or run \`make testbed-newest\`"
         break
     fi
 done

@@ -54,6 +54,7 @@ impl Pod {
         }
         // Only the image of Signpost has an entry point.
         let program = match container["command"][0].as_str() {
+            Some(command) if command.starts_with("kube-") => testbed_directory().join("newest").join(command),
             Some(command) => testbed_directory().join(command),
             None => PathBuf::from(signpost_testkit::signpost::program()),
         };
