@@ -31,7 +31,9 @@ release-check: testbed-newest static ## run the long and rare tests: simulations
 lint: ## check the format and run clippy; warnings are errors
 	$(CARGO) fmt --all --check
 	$(CARGO) fmt --check --manifest-path tests/loom/Cargo.toml
-	$(CARGO) clippy --locked --workspace --all-targets --test '*' -- -D warnings
+	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
+	@# --all-targets leaves out the programs of `make e2e`.
+	$(CARGO) clippy --locked --workspace --test '*' -- -D warnings
 
 packages: ## install the missing Debian packages of tests/apt-packages.txt; uses sudo
 	tests/install-packages.sh

@@ -171,11 +171,7 @@ fn resolvers_validate_during_changes_and_a_rollover() {
         });
         thread::sleep(Duration::from_secs((2 * KEY_TTL).into()));
     });
-    assert!(
-        diagnose().contains(&format!(
-            "passed  zone my-federation.my-domain.com.: the parent's name server {ROOT} has the DS"
-        ))
-    );
+    assert!(diagnose().contains(&format!("passed  zone {ZONE}.: the parent's name server {ROOT} has the DS")));
     // DNSViz reports name servers that disagree.
     let config = fs::read_to_string(instances[1].config()).unwrap();
     let unreachable = format!("kubeconfig: {{file: '{}'}}", sandbox.path("unreachable").display());
