@@ -1,5 +1,6 @@
 # All targets work in a fresh clone. They need Rust (version in Cargo.toml). `e2e`, `testbed` and `release-check` also need
-# Debian 12 and Go (version in tests/testbed/go.mod), and install everything else. `cargo test` needs none of these targets.
+# Debian 12 and Go (version in tests/testbed/go.mod), and `release-check` needs Python with venv. They install everything
+# else. `cargo test` needs none of these targets.
 
 CARGO ?= cargo
 
@@ -41,7 +42,7 @@ packages: ## install the missing Debian packages of tests/apt-packages.txt; uses
 testbed: packages ## install the programs that the tests need, such as kube-apiserver, into target/testbed
 	tests/testbed/build.sh $(TESTBED)
 
-testbed-newest: testbed ## also build the version of Kubernetes that the federation API uses (10 minutes)
+testbed-newest: testbed ## also build the version of Kubernetes that the federation API uses (12 minutes)
 	tests/testbed/build.sh $(TESTBED) newest_kubernetes
 
 budget: packages ## compare the CPU instructions per query with benches/instructions/budget.txt
