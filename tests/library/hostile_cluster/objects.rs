@@ -84,7 +84,8 @@ pub(super) fn hostile_object(kind: ObjectKind, namespace: &str, name: &str, addr
     let name = if variant == 7 { long.as_str() } else { name };
     match kind {
         ObjectKind::Service => {
-            let entries = if variant == 1 { 10_000 } else { 2 };
+            // One name is enough for the long list, which takes most of the test's time.
+            let entries = if variant == 1 && name == "web" { 10_000 } else { 2 };
             let ingress: Vec<Value> =
                 (0..entries).map(|_| json!({"ip": address, "hostname": "web.shop.example.com"})).collect();
             json!({
