@@ -46,7 +46,7 @@ testbed-newest: testbed ## also build the version of Kubernetes that the federat
 	tests/testbed/build.sh $(TESTBED) newest_kubernetes
 
 budget: packages ## compare the CPU instructions per query with benches/instructions/budget.txt
-	$(CARGO) bench --locked --package signpost --no-default-features --bench instructions
+	program=$$(tests/static-program.sh bench) && "$$program" --bench
 
 bench: ## run short versions of all benchmarks in a few minutes; benchmarks without their tools are skipped
 	$(CARGO) bench --locked --package signpost --no-fail-fast -- --quick

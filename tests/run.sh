@@ -55,18 +55,17 @@ istio() { flock "$out/istio.lock" env -u GOMAXPROCS -u GOMEMLIMIT tests/controll
 build() {
     rm -rf "$out" && mkdir -p "$logs" || return
     if [[ -z ${SIGNPOST_PROGRAM-} ]]; then
-        # Without the default feature, Cargo does not also link src/main.rs.
-        build_tests rustc --profile "${PROFILE:-bench}" --no-default-features --test static_program \
-            -- -C target-feature=+crt-static || return
-        mv "$out/static_program" "$out/signpost"
+        local program
+        program=$(tests/static-program.sh "${PROFILE:-bench}") || return
+        ln --symbolic "$program" "$out/signpost"
     fi
-    build_tests test --no-run --test api --test clusters --test deployment --test documented --test system || return
-    build_tests test --no-run --manifest-path tests/loom/Cargo.toml --target-dir target/loom --lib
+    build_tests --test api --test clusters --test deployment --test documented --test system || return
+    build_tests --manifest-path tests/loom/Cargo.toml --target-dir target/loom --lib
 }
 
-# build_tests SUBCOMMAND OPTION...: runs Cargo, and links each test program into $out under the name of its target.
+# build_tests OPTION...: builds test programs, and links each into $out under the name of its target.
 build_tests() {
-    "${CARGO:-cargo}" "$1" --locked --message-format json-render-diagnostics "${@:2}" |
+    "${CARGO:-cargo}" test --no-run --locked --message-format json-render-diagnostics "$@" |
         sed -n 's/.*"executable":"\([^"]*\/deps\/[^"]*\)".*/\1/p' |
         while read -r path; do ln --symbolic "$path" "$out/$(basename "${path%-*}")"; done
 }

@@ -12,6 +12,9 @@
 //! answering batches of 32 queries, and the response rate limit. It also contains a copy of the query, about
 //! 20 instructions, which the kernel makes in the server. Two runs of different length are subtracted, so that
 //! the start does not count.
+//!
+//! Without the option `--bench`, which Cargo passes to every benchmark, this executable is the `signpost` program.
+//! `make e2e` tests it, so CI needs the link-time optimisation of the whole program only once.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -343,20 +346,22 @@ fn compare(write: bool) -> Result<bool, String> {
 }
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let arguments: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into()).collect();
     if let [flag, name, batches] = &arguments[..]
         && flag == "--child"
     {
         run_kind(name, batches.parse().expect("the parent process passes a number"));
         return ExitCode::SUCCESS;
     }
-    // cargo passes --bench to every benchmark.
+    let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
+    if !has("--bench") {
+        return signpost::cli::main();
+    }
     let known = ["--bench", "--quick", "--write"];
     if let Some(other) = arguments.iter().find(|argument| !known.contains(&argument.as_str())) {
         eprintln!("instructions: unknown option {other}; the options are --quick and --write");
         return ExitCode::FAILURE;
     }
-    let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
     if let Err(missing) = valgrind(&["--version"])
         && has("--quick")
     {
