@@ -185,7 +185,6 @@ struct Daemon {
 
 /// Start of the server, up to the first answer.
 impl Daemon {
-    #[expect(clippy::too_many_lines, reason = "starts all parts in their order, and then lists them")]
     async fn start(origin: ConfigOrigin, activated: ActivatedSockets) -> Result<Daemon, DaemonError> {
         let started = Instant::now();
         let registrations = Arc::new(Registrations::new(started));

@@ -256,7 +256,6 @@ fn at_most_100_problems_are_displayed() {
 }
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "one configuration with all keys, followed by its expected values")]
 fn all_keys_are_parsed() {
     let directory = ConfigDirectory::new();
     let config = directory.config(

@@ -86,7 +86,6 @@ fn the_status_shows_current_problems_only() {
 }
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "one complete status and its text")]
 fn the_table_shows_clusters_and_problems() {
     assert_eq!([0.4, 59.0, 60.0, 7_199.0, 100_000.0].map(age), ["0 s", "59 s", "1 min", "1 h", "1 d"]);
     let cluster = |name: &str, state, snapshot: Option<&str>| ClusterStatus {

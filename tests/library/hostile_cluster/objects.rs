@@ -76,7 +76,6 @@ fn hostile_hosts(name: &str) -> Vec<String> {
     prefixes.iter().chain(&with_name).map(|prefix| format!("{prefix}{ZONE}")).collect()
 }
 
-#[expect(clippy::too_many_lines, reason = "one literal for each kind of object")]
 pub(super) fn hostile_object(kind: ObjectKind, namespace: &str, name: &str, address: &str, variant: usize) -> Value {
     let long = "x".repeat(300);
     let cluster_ip = if variant == 2 { "None" } else { address };

@@ -368,7 +368,6 @@ mod tests {
 
     /// Layouts as the vendors document them.
     #[test]
-    #[expect(clippy::too_many_lines, reason = "one table of cases")]
     fn the_layouts_of_several_vendors_are_read() {
         let text = |key, value| (key, Value::Text(value));
         let number = |key, value| (key, Value::Double(value));

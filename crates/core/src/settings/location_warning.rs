@@ -223,7 +223,6 @@ mod tests {
                               this is intended";
 
     #[test]
-    #[expect(clippy::too_many_lines, reason = "a table of cases")]
     fn each_unknown_distance_is_a_warning() {
         let intended = || LocationConfig { without_places: true, ..LocationConfig::default() };
         let places = |names: &[&str]| LocationConfig {

@@ -267,7 +267,6 @@ fn read_cookie_secrets(at: &Key<'_>) -> CookieSecrets {
 
 impl Config {
     /// Reads the configuration of `signpost serve`. A section is read before the sections that refer to it.
-    #[expect(clippy::too_many_lines, reason = "reads all sections in their order, and then lists them")]
     pub fn read(at: &Key<'_>) -> Config {
         let namespace = at.key("namespace").parse(Label::parse).unwrap_or_else(default_label);
         let health = at.section("health").map(|at| HealthConfig::read(&at));

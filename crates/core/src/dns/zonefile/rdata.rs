@@ -93,7 +93,6 @@ fn encode_fields(
 }
 
 /// Appends the next RDATA field to `out` in wire format, consuming its text from `words` (usually one word).
-#[expect(clippy::too_many_lines, reason = "one short arm for each kind of field")]
 fn encode_field(
     rtype: u16,
     (field, label): (RdataField, &'static str),

@@ -33,7 +33,6 @@ fn range(range: std::ops::Range<u32>) -> Vec<u32> {
     range.collect()
 }
 
-#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn cases() -> Vec<LossCase> {
     vec![
         LossCase {

@@ -3,7 +3,6 @@
 use super::*;
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn a_service_without_expected_slices_becomes_unready_after_a_grace_period() {
     let cases: &[(&str, &[ScenarioStep])] = &[
         (

@@ -3,7 +3,6 @@
 use super::*;
 
 /// Generates text from words that the parser knows, mixed with arbitrary characters.
-#[expect(clippy::too_many_lines, reason = "a list of words")]
 fn zone_like() -> impl Strategy<Value = String> {
     let word = prop_oneof![
         prop::sample::select(vec![
