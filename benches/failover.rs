@@ -48,7 +48,10 @@ fn main() -> ExitCode {
 }
 
 fn bench() -> Result<(), Box<dyn Error>> {
-    let (mut quick, mut rounds, mut baseline, mut words) = (false, ROUNDS, None, env::args().skip(1));
+    let mut quick = false;
+    let mut rounds = ROUNDS;
+    let mut baseline = None;
+    let mut words = env::args().skip(1);
     while let Some(word) = words.next() {
         match word.as_str() {
             "--bench" => {}
@@ -70,7 +73,8 @@ fn bench() -> Result<(), Box<dyn Error>> {
     println!("seconds until all instances have removed the address: median (lowest to highest), rounds: {rounds}");
     println!("{:<20} {:>22} {:>22} {:>6}", "failure", "this build", "baseline", "ratio");
     for (name, fail) in FAILURES {
-        let (mut own, mut earlier) = (Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut earlier = Vec::new();
         for round in 0..rounds {
             let pause = PERIOD * round / rounds;
             own.push(measure(&clusters, program(), fail, pause));

@@ -65,7 +65,8 @@ fn measure(routes_per_service: u32) -> Result<(), Box<dyn Error>> {
     let zone = zonefile::parse(ZONE_FILE, &config.zones[0].name, "bench.zone".as_ref())?;
     let (publisher, _reader) = Publisher::new(Arc::new(config), &[zone], 1);
     let mut control = Control::new(publisher, Environment::default());
-    let (before, mut seconds) = (usage::memory(std::process::id())?.now, 0.0);
+    let before = usage::memory(std::process::id())?.now;
+    let mut seconds = 0.0;
     for (id, cluster) in control.config().clone().clusters_with_ids() {
         for kind in cluster.kinds() {
             let update = Update::Reset { kind, objects: objects(id.0, kind, routes_per_service), keep: Vec::new() };
@@ -136,7 +137,8 @@ fn route(number: u32, routes_per_service: u32) -> Route {
     let key = FEDERATION.key(number);
     let host = HostName::parse(&format!("{}.{}.{ZONE}", key.name, key.namespace)).expect("the name is valid");
     let backend = FEDERATION.key(number - number % routes_per_service);
-    let (accepted, resolved_refs) = (Condition::True, Condition::True);
+    let accepted = Condition::True;
+    let resolved_refs = Condition::True;
     Route {
         key: RouteKey { kind: RouteKind::Http, name: key.name.as_str().into(), namespace: key.namespace },
         created_at: 20_260_101_000_000,

@@ -160,7 +160,9 @@ fn config(matrix: &Matrix, regions: &[usize], names_regions: bool) -> Config {
 }
 
 fn benchmark() -> Result<(), Box<dyn Error>> {
-    let (mut words, mut matrix, mut federations) = (std::env::args().skip(1), Matrix::generate(), 40);
+    let mut words = std::env::args().skip(1);
+    let mut matrix = Matrix::generate();
+    let mut federations = 40;
     let mut is_quick = false;
     while let Some(word) = words.next() {
         match word.as_str() {
@@ -183,7 +185,8 @@ fn benchmark() -> Result<(), Box<dyn Error>> {
         }
         let Tally { orders, slow_by_measurement, located, slow_by_distance, most_changes } = tally;
         let percent = |part: u32, all: u32| 100.0 * f64::from(part) / f64::from(all.max(1));
-        let (by_distance, slow) = (percent(slow_by_distance, located), percent(slow_by_measurement, orders));
+        let by_distance = percent(slow_by_distance, located);
+        let slow = percent(slow_by_measurement, orders);
         println!("{size:>8} {orders:>7} {by_distance:>15.2} % {slow:>18.2} % {most_changes:>22}");
         missed.extend((slow > 1.0 && !is_quick).then_some("slow orders"));
         missed.extend((most_changes > 1).then_some("changes"));

@@ -122,7 +122,9 @@ fn bench(options: &Options) -> Result<(), Box<dyn Error>> {
     runtime.block_on(read_and_discard(&cluster))?;
 
     println!("{:>5} {:>12} {:>9} {:>11} {:>7}", "round", "discarded MB", "client s", "signpost s", "ratio");
-    let (mut ratios, mut steady, mut peaks) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ratios = Vec::new();
+    let mut steady = Vec::new();
+    let mut peaks = Vec::new();
     for round in 1..=options.rounds {
         let start = Instant::now();
         let read = runtime.block_on(read_and_discard(&cluster))?;
@@ -144,7 +146,9 @@ fn bench(options: &Options) -> Result<(), Box<dyn Error>> {
         peaks.push(memory.peak);
     }
     let mebibytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-    let (ratio, steady, peak) = (median(&mut ratios), median(&mut steady), median(&mut peaks));
+    let ratio = median(&mut ratios);
+    let steady = median(&mut steady);
+    let peak = median(&mut peaks);
     println!("Signpost / discarding client: {ratio:.2} (median; target: at most 1.2)");
     println!(
         "Resident memory of Signpost: {:.1} MiB after {:?}, peak {:.1} MiB, ratio {:.2} (target: at most 2)",

@@ -103,7 +103,8 @@ fn bench(options: &ReloadOptions) -> Result<(), Box<dyn Error>> {
 fn print_row(label: &str, tally: &LoadResult, ratio: f64, reloads: Option<usize>) {
     let [p50, p99, max] = [0.5, 0.99, 1.0].map(|share| percentile(&tally.latencies, share));
     let reloads = reloads.map(|reloads| reloads.to_string()).unwrap_or_default();
-    let (rate, lost) = (tally.rate(), tally.lost);
+    let rate = tally.rate();
+    let lost = tally.lost;
     println!("{label:28} {rate:8.0} {p50:8.3} {p99:8.3} {max:8.3} {lost:6} {ratio:7.2} {reloads:>8}");
 }
 
@@ -153,7 +154,8 @@ impl ReloadRig {
     /// Replaces the file repeatedly for `time` by one with the same content. Waits until every version was
     /// read, and returns how often the file was read.
     fn replace(&self, time: Duration) -> Result<usize, Box<dyn Error>> {
-        let (before, start) = (self.reloads()?, Instant::now());
+        let before = self.reloads()?;
+        let start = Instant::now();
         let mut replaced = 0;
         while start.elapsed() + REPLACE_INTERVAL <= time {
             let next = self.places.with_extension("next");
@@ -195,7 +197,8 @@ impl QuerySource for SubnetQueries {
 
     fn check(&mut self, answer: &[u8]) -> Result<(), String> {
         let header = answer.get(..12).ok_or("shorter than a header")?;
-        let (rcode, answers) = (header[3] & 0x0F, u16::from_be_bytes([header[6], header[7]]));
+        let rcode = header[3] & 0x0F;
+        let answers = u16::from_be_bytes([header[6], header[7]]);
         let right = rcode == 0 && u32::from(answers) == CLUSTERS;
         if right { Ok(()) } else { Err(format!("RCODE {rcode}, {answers} records of {CLUSTERS}")) }
     }

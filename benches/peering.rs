@@ -50,7 +50,8 @@ fn main() -> ExitCode {
             return Ok(());
         }
         println!("{}\n", usage::machine());
-        let (cluster, runtime) = (Cluster::start_with("cluster-1", Controllers::None), Runtime::new()?);
+        let cluster = Cluster::start_with("cluster-1", Controllers::None);
+        let runtime = Runtime::new()?;
         bulk::create_services(&cluster, SERVICES)?;
         compare(&cluster, &runtime, if is_quick { 20 } else { 200 })?;
         measure_idle(&cluster, &runtime, if is_quick { 5 } else { 50 })
@@ -59,7 +60,8 @@ fn main() -> ExitCode {
 
 /// Runs one reader of the API server and one of the peer at the same time, each through a proxy that counts octets.
 fn compare(cluster: &Cluster, runtime: &Runtime, changes: u32) -> Outcome {
-    let (keys, address) = (PeerKeys::default(), loopback(free_port()));
+    let keys = PeerKeys::default();
+    let address = loopback(free_port());
     let _sender = Signpost::start(&keys.setup(address, Some(&cluster.kubeconfig())));
     let proxies = [cluster.address, address].map(PausableProxy::start);
     let direct = Setup::new(vec![MemberSource::Kubeconfig(cluster.kubeconfig_through(proxies[0].address))]);
@@ -79,9 +81,11 @@ fn compare(cluster: &Cluster, runtime: &Runtime, changes: u32) -> Outcome {
     runtime.block_on(roll_out(&api))?;
     print_octets(format!("octets for a rollout of {PODS} pods"));
 
-    let (mut delays, namespace) = ([Vec::new(), Vec::new(), Vec::new()], bulk::namespace(1));
+    let mut delays = [Vec::new(), Vec::new(), Vec::new()];
+    let namespace = bulk::namespace(1);
     for address in (0..changes).map(|change| bulk::address(105, change)) {
-        let (services, start) = (collection(ObjectKind::Service).in_namespace(&namespace), Instant::now());
+        let services = collection(ObjectKind::Service).in_namespace(&namespace);
+        let start = Instant::now();
         let patch = json!({"metadata": {"annotations": {"signpost.dev/address": address}}});
         let [direct, peer] = std::thread::scope(|scope| {
             let servers = readers.each_ref().map(|reader| reader.ports.external);
@@ -118,8 +122,10 @@ async fn roll_out(api: &ApiClient) -> Outcome {
 
 /// Returns the time of the first answer with this address for the service number 1.
 fn wait_for_address(server: SocketAddr, address: [u8; 4]) -> Instant {
-    let (socket, start) = (UdpSocket::bind(loopback(0)).expect("a free port"), Instant::now());
-    let (mut query, mut answer) = (Vec::new(), [0; 512]);
+    let socket = UdpSocket::bind(loopback(0)).expect("a free port");
+    let start = Instant::now();
+    let mut query = Vec::new();
+    let mut answer = [0; 512];
     bulk::write_query(1, 1, ZONE, &mut query);
     socket.set_read_timeout(Some(DEADLINE)).expect("the time is not zero");
     loop {
@@ -134,7 +140,8 @@ fn wait_for_address(server: SocketAddr, address: [u8; 4]) -> Instant {
 
 /// Measures one voting instance among `count` peers. These run in this process, with the server and the client of Signpost.
 fn measure_idle(cluster: &Cluster, runtime: &Runtime, count: usize) -> Outcome {
-    let (keys, file) = (PeerKeys::default(), cluster.kubeconfig_for(User::Voter));
+    let keys = PeerKeys::default();
+    let file = cluster.kubeconfig_for(User::Voter);
     let addresses = Vec::from_iter((0..=count).map(|_| loopback(free_port())));
     let member = |(n, address): (usize, &SocketAddr)| {
         let first = Setup::new(vec![MemberSource::Peer(Some(*address), keys.public(n))]).clusters.remove(0);
@@ -142,10 +149,11 @@ fn measure_idle(cluster: &Cluster, runtime: &Runtime, count: usize) -> Outcome {
         MemberCluster { name: format!("cluster-{n}"), export: "annotated", ..first }
     };
     let section = |own| keys.section(own, Some((addresses[own], &file)));
-    let (clusters, sections) =
-        (addresses.iter().enumerate().map(member).collect(), section(0) + "health: {quorum: majority}\n");
+    let clusters = addresses.iter().enumerate().map(member).collect();
+    let sections = section(0) + "health: {quorum: majority}\n";
     let instance = Signpost::start(&Setup { clusters, sections, sync_wait: Duration::ZERO, ..Setup::new(Vec::new()) });
-    let (text, path) = (std::fs::read_to_string(instance.config())?, keys.path("peer.yaml"));
+    let text = std::fs::read_to_string(instance.config())?;
+    let path = keys.path("peer.yaml");
     for own in 1..=count {
         std::fs::write(&path, text.replace(&section(0), &section(own)))?;
         runtime.spawn(run_peer(LoadedConfig::load(&path)?));
@@ -164,7 +172,8 @@ fn measure_idle(cluster: &Cluster, runtime: &Runtime, count: usize) -> Outcome {
     };
     wait_for("all links and ballots", DEADLINE, check_links);
     sleep(Duration::from_secs(10));
-    let (before, time) = (usage::cpu(instance.id())?, Duration::from_secs(30));
+    let before = usage::cpu(instance.id())?;
+    let time = Duration::from_secs(30);
     sleep(time);
     let percent = 100.0 * (usage::cpu(instance.id())? - before).as_secs_f64() / time.as_secs_f64();
     check_links()?;

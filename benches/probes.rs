@@ -114,14 +114,18 @@ fn run(endpoints: usize, name: &str, sections: &str, dead: bool) {
     // Probes of dead endpoints fail with one of these results.
     let failed = || Some(probes("unreachable").unwrap_or(0.0) + probes("late").unwrap_or(0.0));
     let latency = || metric(&namespace, ports.admin, "signpost_probe_success_duration_seconds_total ").unwrap_or(0.0);
-    let (start, cpu_before) = (Instant::now(), usage::cpu(signpost.id()).expect("the program is running"));
-    let (good_before, failed_before, latency_before) = (probes("good"), failed(), latency());
+    let start = Instant::now();
+    let cpu_before = usage::cpu(signpost.id()).expect("the program is running");
+    let good_before = probes("good");
+    let failed_before = failed();
+    let latency_before = latency();
     thread::sleep(MEASUREMENT);
     let time = start.elapsed().as_secs_f64();
     let cpu = usage::cpu(signpost.id()).expect("the program is running") - cpu_before;
     let memory = usage::memory(signpost.id()).expect("the program is running").now;
     let increase = |now: Option<f64>, before: Option<f64>| now.unwrap_or(0.0) - before.unwrap_or(0.0);
-    let (good, failed) = (increase(probes("good"), good_before), increase(failed(), failed_before));
+    let good = increase(probes("good"), good_before);
+    let failed = increase(failed(), failed_before);
     println!(
         "{:<14} {:>6.1} % {:>9.1} MB {:>12.0} {:>7.2} ms {:>8.0}",
         name,

@@ -41,7 +41,10 @@ type Failures = Arc<Mutex<Vec<(IpAddr, Option<Instant>)>>>;
 fn main() -> ExitCode {
     signpost_testkit::disable_backoff();
     options::run("publish", HELP, || {
-        let (mut quick, mut is_inside, mut names, mut words) = (false, false, 10_000, env::args().skip(1));
+        let mut quick = false;
+        let mut is_inside = false;
+        let mut names = 10_000;
+        let mut words = env::args().skip(1);
         while let Some(word) = words.next() {
             match word.as_str() {
                 "--bench" => {}
@@ -69,8 +72,9 @@ fn main() -> ExitCode {
 }
 
 fn bench(names: u32) -> Result<(), Box<dyn Error>> {
-    let (hub, directory, admin) =
-        (Cluster::start_with("hub", Controllers::None), tempfile::tempdir()?, loopback(free_port()));
+    let hub = Cluster::start_with("hub", Controllers::None);
+    let directory = tempfile::tempdir()?;
+    let admin = loopback(free_port());
     hub.kubectl(&[
         "apply",
         "--server-side",
@@ -84,7 +88,9 @@ fn bench(names: u32) -> Result<(), Box<dyn Error>> {
         metric(&http_get(admin, "/metrics").map_err(|error| error.to_string())?, name).ok_or(format!("no {name}"))
     };
     let start_until = |name: &str, expected: u32| {
-        let (start, program, arguments) = (Instant::now(), Path::new(program()), vec!["publish".to_owned()]);
+        let start = Instant::now();
+        let program = Path::new(program());
+        let arguments = vec!["publish".to_owned()];
         let process = Process::start(ProcessOptions {
             name: "publish",
             program,
@@ -105,7 +111,8 @@ fn bench(names: u32) -> Result<(), Box<dyn Error>> {
     let source = ClusterSource::Kubeconfig { file: Some(hub.kubeconfig_for(User::Admin)), context: None };
     let [mut verdicts, mut patches] =
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            let (api, mut times) = (access::open("hub", &source, Timing::default()).await?, [Vec::new(), Vec::new()]);
+            let api = access::open("hub", &source, Timing::default()).await?;
+            let mut times = [Vec::new(), Vec::new()];
             for round in 1..=ROUNDS {
                 let [verdict, patch] = measure(&api, &failures, round).await?;
                 times[0].push(verdict);
@@ -129,7 +136,8 @@ fn bench(names: u32) -> Result<(), Box<dyn Error>> {
 
 /// Lets a load balancer fail, and then patches its object. Returns both times.
 async fn measure(api: &ApiClient, failures: &Failures, round: u8) -> Result<[Duration; 2], Box<dyn Error>> {
-    let (collection, name) = (DNS_ENDPOINTS.in_namespace("signpost"), format!("web-{round}.shop.fed.example.com"));
+    let collection = DNS_ENDPOINTS.in_namespace("signpost");
+    let name = format!("web-{round}.shop.fed.example.com");
     let mut watch = api.watch(collection, &api.latest_version(collection).await?).await?;
     let mut next_change = async || loop {
         match next_event(&mut watch).await?.ok_or("the watch has ended")? {
@@ -156,7 +164,8 @@ async fn measure(api: &ApiClient, failures: &Failures, round: u8) -> Result<[Dur
 
 /// Answers the HTTP probes of all addresses.
 fn start_load_balancers() -> std::io::Result<Failures> {
-    let (listener, failures) = (TcpListener::bind("0.0.0.0:8080")?, Failures::default());
+    let listener = TcpListener::bind("0.0.0.0:8080")?;
+    let failures = Failures::default();
     let shared = failures.clone();
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {

@@ -263,7 +263,9 @@ impl Bench {
             .map_err(|problem| problem.to_string())?;
         let (publisher, reader) = Publisher::new(Arc::new(config), &[zone], 1);
         let control = Control::new(publisher, Environment::default());
-        let (now, random, figures) = (Moment::default(), Random::new(1), Vec::new());
+        let now = Moment::default();
+        let random = Random::new(1);
+        let figures = Vec::new();
         Ok(Bench { federation, control, reader, now, random, figures })
     }
 
@@ -297,7 +299,8 @@ impl Bench {
 
     /// Returns the number of services with ready endpoints in the first cluster.
     fn ready_services(&self) -> u32 {
-        let (index, mut count) = (self.control.index(), 0);
+        let index = self.control.index();
+        let mut count = 0;
         index.all_services().for_each(|service| {
             count += service.backends.iter().filter(|backend| backend.cluster.0 == 0 && backend.ready).count();
         });

@@ -65,7 +65,8 @@ fn measure(services: u32) -> Result<(), Box<dyn Error>> {
     let names = index.stored_keys(CLUSTER);
     let names_time = start.elapsed();
     let mut batches: Vec<Vec<u8>> = Vec::new();
-    let (mut longest, start) = (Duration::ZERO, Instant::now());
+    let mut longest = Duration::ZERO;
+    let start = Instant::now();
     for keys in names.chunks(BATCH) {
         let start = Instant::now();
         let mut lines = Vec::new();
@@ -104,8 +105,12 @@ fn measure(services: u32) -> Result<(), Box<dyn Error>> {
     assert_eq!(restored.counts(CLUSTER), index.counts(CLUSTER));
 
     let ms = |time: Duration| format!("{:.2} ms", time.as_secs_f64() * 1e3);
-    let (names, longest, all) = (ms(names_time), ms(longest), ms(all));
-    let (written, restore_time, listed) = (ms(written), ms(restore_time), ms(listed));
+    let names = ms(names_time);
+    let longest = ms(longest);
+    let all = ms(all);
+    let written = ms(written);
+    let restore_time = ms(restore_time);
+    let listed = ms(listed);
     println!(
         "{services:>9}  {names:>9}  {longest:>9}  {all:>9}  {bytes:>9}  {written:>9}  {restore_time:>9}  {listed:>9}"
     );

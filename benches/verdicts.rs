@@ -144,7 +144,8 @@ fn measure(
     rate: u32,
     time: Duration,
 ) -> Result<Measurement, Box<dyn std::error::Error>> {
-    let (process, stop) = (std::process::id(), AtomicBool::new(false));
+    let process = std::process::id();
+    let stop = AtomicBool::new(false);
     let cpu = |name: &str| usage::cpu_of_threads(process, name);
     let before = cpu(RESPONDER_THREAD)?;
     let (tally, changes, spent, elapsed) = thread::scope(|scope| {
@@ -152,7 +153,9 @@ fn measure(
             let plan = Plan { rate: Some(QUERIES_PER_SECOND), burst_size: 16, time, yields: true };
             query_load::run(server, plan, &mut RandomQueries(Random::new(7)), &stop)
         })?;
-        let (start, mut changes, mut spent) = (Instant::now(), 0u32, Duration::ZERO);
+        let start = Instant::now();
+        let mut changes = 0u32;
+        let mut spent = Duration::ZERO;
         while start.elapsed() < time {
             let due = (start.elapsed().as_secs_f64() * f64::from(rate)) as u32;
             let before = cpu_time();

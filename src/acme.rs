@@ -75,7 +75,8 @@ impl Acme {
         metrics: &Metrics,
     ) -> Acme {
         let results = Arc::<Counters<UpdateResult>>::default();
-        let (scraped, scraped_config) = (results.clone(), config.clone());
+        let scraped = results.clone();
+        let scraped_config = config.clone();
         metrics.add_source(move |scrape| {
             if scraped_config.load().config.acme.is_some() {
                 scraped.write(
@@ -86,7 +87,8 @@ impl Acme {
                 );
             }
         });
-        let (log, queue) = (Mutex::new(UpdateLog::new(config.load_full(), publisher)), Semaphore::new(MAX_QUEUED));
+        let log = Mutex::new(UpdateLog::new(config.load_full(), publisher));
+        let queue = Semaphore::new(MAX_QUEUED);
         Acme { config, reader, source, log, storage: Default::default(), queue, results, logged_at: Default::default() }
     }
 
@@ -130,7 +132,8 @@ impl Acme {
         let write = async {
             let mut storage = self.storage.lock().await;
             self.log().admit(&update)?;
-            let (active, obsolete) = (self.config.load_full(), self.log().obsolete(&update.key));
+            let active = self.config.load_full();
+            let obsolete = self.log().obsolete(&update.key);
             let is_obsolete = |octets: &[u8]| {
                 LoggedUpdate::verify(octets, 0, &active).ok().is_none_or(|old| obsolete.contains(&old.mac))
             };
@@ -181,10 +184,12 @@ impl Acme {
     async fn follow(&self, stored: &StoredUpdates) {
         loop {
             let objects = timeout(CHECK_INTERVAL, stored.take()).await.unwrap_or_default();
-            let (active, mut updates) = (self.config.load_full(), Vec::new());
+            let active = self.config.load_full();
+            let mut updates = Vec::new();
             for ((cluster, object), data) in objects {
                 let cluster = active.config.clusters.get(cluster.index()).map_or("", |cluster| cluster.name.as_str());
-                let (config_map, first) = (format!("{object} of the cluster {cluster}"), updates.len());
+                let config_map = format!("{object} of the cluster {cluster}");
+                let first = updates.len();
                 for (received, octets) in storage::decode(&data) {
                     match LoggedUpdate::verify(&octets, received, &active) {
                         Ok(update) => updates.push(update),

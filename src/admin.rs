@@ -128,7 +128,8 @@ fn router(state: AdminState, main: Handle) -> Router {
         let main = main.clone();
         async move { run_on(&main, next.run(request)).await }
     };
-    let (config, metrics) = (state.config.clone(), state.metrics.clone());
+    let config = state.config.clone();
+    let metrics = state.metrics.clone();
     let hosts =
         Arc::new(AllowedHosts::from_fn(move |name| config.load().config.admin_hosts.iter().any(|known| known == name)));
     let router = Router::new()
@@ -292,7 +293,8 @@ mod tests {
     fn start(limits: AdminLimits) -> RunningAdmin {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let (readiness, stop) = (ServerReadiness::new(), CancellationToken::new());
+        let readiness = ServerReadiness::new();
+        let stop = CancellationToken::new();
         let zone = ZoneConfig::named("example.com");
         let zones = Arc::new(vec![ZoneData::minimal(&zone.name)]);
         let admin_hosts = vec!["signpost.example".to_owned()];

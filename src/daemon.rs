@@ -425,14 +425,16 @@ fn check_listeners(config: &Config, activated: &ActivatedSockets) -> Result<(), 
 }
 
 fn bind_admin(address: SocketAddr) -> Result<std::net::TcpListener, DaemonError> {
-    let (transport, key) = (Transport::Tcp, "admin.address".to_owned());
+    let transport = Transport::Tcp;
+    let key = "admin.address".to_owned();
     std::net::TcpListener::bind(address)
         .map_err(|source| DaemonError::Bind(BindError { address, transport, key, source }))
 }
 
 async fn bind_peers(config: &Config) -> Result<Option<TcpListener>, DaemonError> {
     let Some(address) = config.peering.as_ref().map(|peering| peering.address) else { return Ok(None) };
-    let (transport, key) = (Transport::Tcp, "peering.address".to_owned());
+    let transport = Transport::Tcp;
+    let key = "peering.address".to_owned();
     TcpListener::bind(address)
         .await
         .map(Some)
@@ -509,8 +511,8 @@ impl Daemon {
 
     fn serve(&mut self, listener: Listener, bound: BoundListener) {
         let transport = listener.tls.as_ref().map(|tls| tls.protocol.label());
-        let (view, socket) =
-            (describe_view(listener.policy.view, &self.config), self.activated.covers(&listener).then_some("systemd"));
+        let view = describe_view(listener.policy.view, &self.config);
+        let socket = self.activated.covers(&listener).then_some("systemd");
         info!(address = %bound.address(), %view, transport, socket, "serving");
         let bound = bound.with_certificates(self.certificates.clone());
         self.tasks.start_fallible(TaskName::listener(&listener), |stop| {

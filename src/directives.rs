@@ -276,7 +276,8 @@ mod tests {
         let name = |target: &str| object_name(Some(&target.parse().unwrap()));
         assert_eq!(name("Shop.Example.com."), "directive.host.shop.example.com");
         let long = ["x".repeat(61).as_str(); 4].join(".");
-        let (long_host, long_wildcard) = (format!("a.{long}"), format!("*.{long}"));
+        let long_host = format!("a.{long}");
+        let long_wildcard = format!("*.{long}");
         let targets = [
             "host/com",
             "wildcard/com",

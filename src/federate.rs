@@ -51,7 +51,8 @@ pub fn run(path: &Path) -> Result<(), FederateError> {
     block_on(async {
         // Installed first, so that no signal during the start is lost.
         let receive = |kind| signal(kind).map_err(FederateError::Signals);
-        let (mut terminate, mut interrupt) = (receive(SignalKind::terminate())?, receive(SignalKind::interrupt())?);
+        let mut terminate = receive(SignalKind::terminate())?;
+        let mut interrupt = receive(SignalKind::interrupt())?;
         let mut hangup = receive(SignalKind::hangup())?;
         let stop = CancellationToken::new();
         let mut process = tokio::select! {

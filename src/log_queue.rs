@@ -70,7 +70,8 @@ impl LogQueue {
             let mut state = self.lock();
             state.bytes -= line.len();
             state.dropped += u64::from(!is_written);
-            let (is_empty, dropped) = (state.bytes == 0, state.dropped);
+            let is_empty = state.bytes == 0;
+            let dropped = state.dropped;
             drop(state);
             if is_empty {
                 self.emptied.notify_all();

@@ -402,7 +402,8 @@ impl Metrics {
             let help = "Answers with addresses that are down, because the service has no others.";
             scrape.counter("signpost_answers_failed_open_total", help, labels, count(&counters.failed_open));
         }
-        let (name, help) = ("signpost_queries_dropped_total", "Queries and other datagrams dropped without an answer.");
+        let name = "signpost_queries_dropped_total";
+        let help = "Queries and other datagrams dropped without an answer.";
         counters.dropped.write(scrape, name, "cause", help);
         counters.datagrams_dropped.write(scrape, name, "cause", help);
     }

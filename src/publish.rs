@@ -45,7 +45,8 @@ pub struct Inputs {
 /// Waits until the clusters are synced, and prints the objects as YAML. Names that would not be written appear as comments.
 pub async fn dry_run(Inputs { server, reader, .. }: Inputs) -> Result<(), String> {
     let config = server.config.load().config.clone();
-    let (sync_deadline, mut synced_at) = (Instant::now() + config.limits.sync_wait, None);
+    let sync_deadline = Instant::now() + config.limits.sync_wait;
+    let mut synced_at = None;
     let names = loop {
         let reader = reader.clone();
         let plan = server.reports.inspector.inspect(move |state| {

@@ -105,7 +105,8 @@ impl QueryLog {
     /// Writes queued samples until the sender of `stop` is dropped, and then the remaining ones.
     fn write_until(&self, stop: &mpsc::Receiver<()>) {
         let intervals_per_second = (Duration::from_secs(1).as_millis() / WRITE_INTERVAL.as_millis()) as u32;
-        let (mut interval, mut written) = (0, 0);
+        let mut interval = 0;
+        let mut written = 0;
         loop {
             let is_last = stop.recv_timeout(WRITE_INTERVAL) != Err(RecvTimeoutError::Timeout);
             if interval == intervals_per_second {

@@ -212,7 +212,8 @@ fn answers_allocate_nothing() {
     assert_eq!(ALLOCATIONS.get() - before, 0, "allocations in {answers} answers");
 
     // Another thread publishes changes at the same time, which replaces entries that are being read.
-    let (stop, published) = (AtomicBool::new(false), AtomicU32::new(0));
+    let stop = AtomicBool::new(false);
+    let published = AtomicU32::new(0);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for n in (0..=u8::MAX).cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
@@ -281,7 +282,8 @@ fn answers_for_host_names_allocate_nothing() {
 
 #[test]
 fn cached_signatures_allocate_nothing() {
-    let (directory, mut config) = (tempfile::tempdir().unwrap(), config(vec![cluster("c0", "r"), cluster("c1", "r")]));
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = config(vec![cluster("c0", "r"), cluster("c1", "r")]);
     let keys = KeyFile::create(directory.path(), &config.zones[0].name, Algorithm::EcdsaP256Sha256, 60).unwrap();
     config.zones[0].dnssec = Some(DnssecConfig { directory: directory.path().to_owned(), keys: Arc::new(keys) });
     config.limits.signatures_per_second = 1_000_000;
@@ -351,7 +353,8 @@ fn a_udp_worker_allocates_nothing() {
         .map(|(query, rcode)| (query.to_vec(), rcode))
         .collect();
     let metrics = Metrics::new();
-    let (external, internal) = (View::External, View::Internal(ClusterId(0)));
+    let external = View::External;
+    let internal = View::Internal(ClusterId(0));
     for (view, header) in [(external, &[][..]), (internal, &[][..]), (external, &LOCAL_PROXY_HEADER[..])] {
         let (address, mut sockets) = udp::bind("127.0.0.1:0".parse().unwrap(), 1, 1 << 20).unwrap();
         let socket = sockets.remove(0);

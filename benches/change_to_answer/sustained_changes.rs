@@ -185,7 +185,8 @@ pub fn bench(options: &Options) -> Result<(), Box<dyn Error>> {
             println!("  {label:42} {:8} {p50:8.2} {p90:8.2} {p99:8.2} {max:8.2}", times.len());
         }
         if outcome.tally.wrong > 0 {
-            let (wrong, first) = (outcome.tally.wrong, outcome.tally.first_error.unwrap_or_default());
+            let wrong = outcome.tally.wrong;
+            let first = outcome.tally.first_error.unwrap_or_default();
             return Err(format!("{wrong} incorrect answers; the first: {first}").into());
         }
     }
@@ -242,8 +243,12 @@ fn run(
         done.store(true, Ordering::Relaxed);
         let tally = load.join().expect("the thread must not panic");
         let events = events.join().expect("the thread must not panic");
-        let (reached, observed, events) = (reached?, observed?, events?);
-        let (mut times, mut event_delays, mut answer_delays) = (Vec::new(), Vec::new(), Vec::new());
+        let reached = reached?;
+        let observed = observed?;
+        let events = events?;
+        let mut times = Vec::new();
+        let mut event_delays = Vec::new();
+        let mut answer_delays = Vec::new();
         for (Sample { change, acknowledged }, time) in observed {
             times.push(time);
             if let Some(event) = events.get(&(change.service, change.address, change.present)) {
@@ -285,11 +290,14 @@ impl Changes {
             // continues with the next revision, so only the first change of a transaction is certain to have
             // an event.
             let every = (rate / SAMPLES_PER_SECOND).max(1).next_multiple_of(kind.batch_size());
-            let (from, start) = (self.next.load(Ordering::Relaxed), Instant::now());
+            let from = self.next.load(Ordering::Relaxed);
+            let start = Instant::now();
             let end = start + time;
             let mut tasks = JoinSet::new();
             for api in connections {
-                let (next, samples, etcd) = (self.next.clone(), samples.clone(), etcd.clone());
+                let next = self.next.clone();
+                let samples = samples.clone();
+                let etcd = etcd.clone();
                 tasks.spawn(async move {
                     loop {
                         let first = next.fetch_add(kind.batch_size(), Ordering::Relaxed);

@@ -146,7 +146,8 @@ fn bench(options: &Options) -> Result<(), Box<dyn Error>> {
         "{:46} {:>11} {:>13} {:>7} {:>8} {:>8} {:>8} {:>8} {:>6} {:>7} {:>8}",
         "", "correct, ms", "fast path, ms", "CPU, ms", "q/s", "p50 ms", "p99 ms", "max ms", "lost", "÷ quiet", "÷ busy"
     );
-    let (mut ratios, mut load_ratios) = (Vec::new(), Vec::new());
+    let mut ratios = Vec::new();
+    let mut load_ratios = Vec::new();
     for round in 0..options.rounds {
         daemon.wait_until_idle()?;
         let quiet = daemon.load(options, || thread::sleep(options.time))?;
@@ -199,7 +200,8 @@ impl Row<'_> {
                 .map(|time| time.map(milliseconds).unwrap_or_default());
         let cpu = change.map(|change| milliseconds(change.cpu)).unwrap_or_default();
         let [quiet, busy] = [self.quiet, self.busy].map(|other| p99 / percentile(&other.latencies, 0.99));
-        let (rate, lost) = (tally.rate(), tally.lost);
+        let rate = tally.rate();
+        let lost = tally.lost;
         println!(
             "{label:46} {correct:>11} {fast_path:>13} {cpu:>7} {rate:8.0} {p50:8.3} {p99:8.3} {max:8.3} {lost:6} {quiet:7.2} \
              {busy:8.2}"
@@ -220,7 +222,8 @@ struct UpdateCost {
 
 /// Uses the core like the publisher, but without access to its data.
 fn busy_loop(time: Duration) {
-    let (end, mut random) = (Instant::now() + time, Random::new(3));
+    let end = Instant::now() + time;
+    let mut random = Random::new(3);
     while Instant::now() < end {
         (0..1_000).for_each(|_| {
             std::hint::black_box(random.draw());
@@ -278,7 +281,8 @@ impl TestDaemon {
             .on_thread_start(move || udp::pin_to_core(first))
             .enable_all()
             .build()?;
-        let (started, stop) = (Instant::now(), CancellationToken::new());
+        let started = Instant::now();
+        let stop = CancellationToken::new();
         let (publisher, reader) = Publisher::new(config.clone(), &[zone], 1);
         let (driver, _) = Driver::new(started, publisher, 1);
         let lost = driver.handles()[usize::from(LOST_CLUSTER)].clone();
@@ -347,7 +351,8 @@ impl TestDaemon {
 
     /// Sends one batch per second. Returns the CPU time of the publisher.
     fn send_each_second(&self, batches: Vec<Vec<Update>>) -> Result<Duration, String> {
-        let (before, start) = (publisher_cpu_time()?, Instant::now());
+        let before = publisher_cpu_time()?;
+        let start = Instant::now();
         for (second, batch) in (1..).zip(batches) {
             self.send_all(batch);
             thread::sleep(Duration::from_secs(second).saturating_sub(start.elapsed()));
@@ -391,7 +396,8 @@ impl TestDaemon {
         is_present: impl Fn(u32) -> bool,
     ) -> Result<(UpdateCost, LoadResult), Box<dyn Error>> {
         let (change, tally) = self.load_with(options, || {
-            let (before, start) = (publisher_cpu_time()?, Instant::now());
+            let before = publisher_cpu_time()?;
+            let start = Instant::now();
             self.send_all(list);
             let times = self.wait_until_correct(start, is_present).map_err(|error| error.to_string())?;
             let [correct, fast_path] = times.map(Some);

@@ -88,7 +88,8 @@ impl Federation {
         let api = start("federation-1", Controllers::Namespaces);
         let members = MEMBERS.map(|name| start(name, Controllers::None));
         let join = |started: thread::JoinHandle<Cluster>| started.join().expect("the cause is in the panic above");
-        let (api, members) = (join(api), members.map(join));
+        let api = join(api);
+        let members = members.map(join);
         let mut member_clients = Vec::new();
         for member in &members {
             member_clients.push(connect(member).await?);

@@ -51,7 +51,8 @@ pub async fn bench(federation: &Federation, services: u32) -> Result<(), Box<dyn
     }
     let (sender, mut events) = unbounded_channel();
     let watch_member = |(index, client): (usize, &Client)| {
-        let (services, sender) = (Api::all(client.clone()), sender.clone());
+        let services = Api::all(client.clone());
+        let sender = sender.clone();
         async move {
             watch(&services, async |service| {
                 // The receiver is only dropped with this future.
@@ -90,7 +91,8 @@ async fn measure(
     for number in 0..services {
         for (program, namespace) in [FEDERATED, COPIED].into_iter().enumerate() {
             for (write, (_, target_port)) in WRITES.into_iter().enumerate() {
-                let (namespace, name) = (namespace.to_owned(), format!("web-{number}"));
+                let namespace = namespace.to_owned();
+                let name = format!("web-{number}");
                 let version = Version { namespace, name, target_port };
                 let copied = timeout(DEADLINE, propagate(federation, &version, events));
                 let copied = copied.await.map_err(|_| format!("{version:?} was not copied within {DEADLINE:?}"))??;

@@ -61,7 +61,8 @@ pub fn bench(
         let cpu = usage::cpu(program.id())?.as_secs_f64();
         thread::sleep(SETTLE_TIME);
         let writes = count_writes(federation)? - writes;
-        let (listed_size, peak) = (bytes as f64 / 1e6, usage::memory(program.id())?.peak as f64 / 1e6);
+        let listed_size = bytes as f64 / 1e6;
+        let peak = usage::memory(program.id())?.peak as f64 / 1e6;
         program.stop();
         let ratio = restarted / listed;
         println!(
@@ -77,7 +78,8 @@ pub fn bench(
 /// Waits until the program leads, has read all lists and has compared all objects. Returns the time of the request for
 /// the status that shows this, because the computation of that status is not part of the restart.
 pub fn wait_until_processed(program: &Federate) -> Result<Instant, Box<dyn Error>> {
-    let (start, mut cpu) = (Instant::now(), Duration::ZERO);
+    let start = Instant::now();
+    let mut cpu = Duration::ZERO;
     loop {
         program.check_running()?;
         // The status of many objects needs much CPU time, so a busy program is not asked. Neither is one that is not
@@ -145,7 +147,8 @@ fn entry(kind: Kind, patterns: &[Value], index: usize, number: u32) -> Entry {
         annotations[TEMPLATE_HASH_ANNOTATION] = json!(*Template::new(kind, &federated).hash);
         copy
     };
-    let (namespace, name) = (bulk::namespace(number), bulk::name(number));
+    let namespace = bulk::namespace(number);
+    let name = bulk::name(number);
     let key = match kind {
         Kind::Namespace => format!("/registry/namespaces/{namespace}"),
         _ => format!("/registry/services/specs/{namespace}/{name}"),
@@ -190,7 +193,8 @@ async fn list(federation: &Federation) -> Result<usize, Box<dyn Error>> {
 async fn list_kind(client: &Client, kind: Kind, selector: &str) -> Result<usize, Box<dyn Error>> {
     let group = if kind.api_version().contains('/') { "apis" } else { "api" };
     let path = format!("/{group}/{}/{}?limit={PAGE_SIZE}{selector}", kind.api_version(), kind.plural());
-    let (mut bytes, mut next) = (0, String::new());
+    let mut bytes = 0;
+    let mut next = String::new();
     loop {
         let page = client.request_text(http::Request::get(path.clone() + &next).body(Vec::new())?).await?;
         bytes += page.len();

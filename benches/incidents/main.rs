@@ -55,7 +55,11 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Outcome<()> {
-    let (mut is_inside, mut quick, mut only, mut earlier, mut words) = (false, false, None, None, env::args().skip(1));
+    let mut is_inside = false;
+    let mut quick = false;
+    let mut only = None;
+    let mut earlier = None;
+    let mut words = env::args().skip(1);
     while let Some(word) = words.next() {
         match word.as_str() {
             "--bench" => {}
@@ -113,7 +117,8 @@ fn incidents(programs: &[(&str, &str)], names: u32, part: &str) -> Outcome<()> {
             _ => objects::write_manifests(&folder, objects::host_names(cluster, names))?,
         }
     }
-    let (sources, drain) = ([0, 1, 2].map(|n| format!("manifests: c{n}")), directory.path().join("c0/drain.yaml"));
+    let sources = [0, 1, 2].map(|n| format!("manifests: c{n}"));
+    let drain = directory.path().join("c0/drain.yaml");
     for (build, program) in programs {
         let gateway = Gateway::start(0)?;
         let start = |zone| Server::start(program, directory.path(), zone, &sources, names);
@@ -136,7 +141,8 @@ fn incidents(programs: &[(&str, &str)], names: u32, part: &str) -> Outcome<()> {
 
 /// Measures the resident memory for host names from three API servers.
 fn memory(programs: &[(&str, &str)], names: u32) -> Outcome<()> {
-    let (directory, _gateway) = (tempfile::tempdir()?, Gateway::start(0)?);
+    let directory = tempfile::tempdir()?;
+    let _gateway = Gateway::start(0)?;
     let clusters = (0..3).map(|number| objects::start_cluster(number, names)).collect::<Outcome<Vec<_>>>()?;
     let sources = [0, 1, 2].map(|n| format!("kubeconfig: {{file: '{}'}}", clusters[n].kubeconfig().display()));
     for (build, program) in programs {
@@ -202,7 +208,9 @@ impl Server {
 
     /// Causes an incident after which the answers have the clusters from `first` on, and prints its cost.
     fn measure<T>(&self, build: &str, incident: &str, first: u8, cause: impl FnOnce() -> Outcome<T>) -> Outcome<T> {
-        let (before, start, result) = (self.cpu_times()?, Instant::now(), cause()?);
+        let before = self.cpu_times()?;
+        let start = Instant::now();
+        let result = cause()?;
         self.wait_for_clusters(first)?;
         let seconds = start.elapsed().as_secs_f64();
         thread::sleep(Duration::from_secs(1));
@@ -231,7 +239,8 @@ impl Server {
 
 /// Returns the first octet of each address of a name.
 fn first_octets(number: u32) -> Outcome<BTreeSet<u8>> {
-    let (socket, mut buffer) = (UdpSocket::bind("127.0.0.1:0")?, [0; 512]);
+    let socket = UdpSocket::bind("127.0.0.1:0")?;
+    let mut buffer = [0; 512];
     socket.set_read_timeout(Some(Duration::from_millis(200)))?;
     socket
         .send_to(&encode_query(&format!("{}.default.example.com", bulk::name(number)), RecordType::A, false), SERVER)?;

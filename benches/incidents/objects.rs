@@ -76,8 +76,8 @@ pub fn write_manifests(directory: &Path, objects: impl Iterator<Item = Value>) -
 
 /// Starts an API server with the objects of [`host_names`]. They are written directly into etcd, which is much faster.
 pub fn start_cluster(number: u8, names: u32) -> Outcome<Cluster> {
-    let (cluster, mut objects) =
-        (Cluster::start_with(&format!("c{number}"), Controllers::None), host_names(number, names));
+    let cluster = Cluster::start_with(&format!("c{number}"), Controllers::None);
+    let mut objects = host_names(number, names);
     cluster.apply(&objects.next().expect("the Service comes first").to_string());
     let entries = Vec::from_iter(objects.map(|object| {
         let [kind, name] = [&object["kind"], &object["metadata"]["name"]].map(|text| text.as_str().unwrap_or_default());

@@ -227,7 +227,8 @@ fn answer_batches(
     batches: usize,
 ) {
     let mut responder = Responder::with_slots(1, BATCH);
-    let (mut limiter, mut counters) = (RateLimiter::new(1), Metrics::new().udp_worker());
+    let mut limiter = RateLimiter::new(1);
+    let mut counters = Metrics::new().udp_worker();
     let mut slots = vec![[0u8; 2048]; BATCH];
     let client = Client {
         address: IpAddr::V4(Ipv4Addr::new(104, 9, 9, 9)),
@@ -287,7 +288,8 @@ fn count_instructions(name: &str, batches: usize) -> Result<u64, String> {
 /// Returns the instructions per query, without the start.
 fn per_query(name: &str) -> Result<f64, String> {
     let [short, long] = RUNS.map(|batches| count_instructions(name, batches));
-    let (short, long) = (short?, long?);
+    let short = short?;
+    let long = long?;
     Ok((long - short) as f64 / ((RUNS[1] - RUNS[0]) * BATCH) as f64)
 }
 
@@ -307,7 +309,8 @@ fn read_budget() -> Result<Vec<(String, f64)>, String> {
 /// false if a kind exceeds its budget.
 fn compare(write: bool) -> Result<bool, String> {
     let budget = if write { Vec::new() } else { read_budget()? };
-    let (mut within_budget, mut counts) = (true, BTreeMap::new());
+    let mut within_budget = true;
+    let mut counts = BTreeMap::new();
     let mut file = String::from(
         "# Instructions in user space for one query, by callgrind; `cargo bench --bench instructions -- --write` writes this.\n",
     );

@@ -71,7 +71,9 @@ pub fn encrypted_cost(server: &Server, address: SocketAddr, mode: &str, time: Du
 
 fn command(server: SocketAddr, queries: &Path, time: Duration) -> Command {
     let mut command = Command::new("dnsperf");
-    let (ip, port, time) = (server.ip().to_string(), server.port().to_string(), time.as_secs().max(1).to_string());
+    let ip = server.ip().to_string();
+    let port = server.port().to_string();
+    let time = time.as_secs().max(1).to_string();
     command.args(["-s", &ip, "-p", &port, "-l", &time, "-c", "8", "-T", "1", "-t", "1"]);
     command.arg("-d").arg(queries).stdin(Stdio::null());
     command
@@ -108,7 +110,9 @@ fn run(mut command: Command, server: &Server) -> io::Result<DnsperfResult> {
 fn rcodes(text: &str) -> String {
     let shares = text.split(", ").filter_map(|part| {
         let mut words = part.split_whitespace();
-        let (name, _count, share) = (words.next()?, words.next()?, words.next()?);
+        let name = words.next()?;
+        let _count = words.next()?;
+        let share = words.next()?;
         let share: f64 = share.trim_matches(|c| "(%)".contains(c)).parse().ok()?;
         Some(format!("{name} {share:.0} %"))
     });

@@ -403,7 +403,8 @@ fn add_server_row(mix: Mix, load: &str, name: &str, pairs: &Pairs, table: &mut T
     let columns = [format!("{:.2}", median(pairs, ratio)), format!("{low:.2}–{high:.2}")];
     add_row([mix.name(), load, name], &samples, columns, table);
     let sum = |of: fn(&Tally) -> u64| samples.iter().map(|sample| of(&sample.tally)).sum::<u64>();
-    let (lost, answers) = (sum(|tally| tally.lost), sum(|tally| tally.answers));
+    let lost = sum(|tally| tally.lost);
+    let answers = sum(|tally| tally.answers);
     let mut notes = Vec::new();
     if lost > 0 {
         let percent = lost as f64 * 100.0 / (lost + answers) as f64;

@@ -111,7 +111,10 @@ pub fn prepare_encrypted(
 ) -> io::Result<Vec<String>> {
     fs::write(directory.join("zone"), server_data::zone_file())?;
     let arguments = (peer(name).map_err(io::Error::other)?.prepare)(directory, plain)?;
-    let (ip, tls, https, folder) = (plain.ip(), tls.port(), https.port(), directory.display());
+    let ip = plain.ip();
+    let tls = tls.port();
+    let https = https.port();
+    let folder = directory.display();
     let nsd = format!(
         "server:
   ip-address: {ip}@{tls}
@@ -202,7 +205,9 @@ fn gdnsd_with_plugins(plugins: &str, directory: &Path, address: SocketAddr) -> i
 }
 
 fn nsd(directory: &Path, address: SocketAddr) -> io::Result<Vec<String>> {
-    let (ip, port, folder) = (address.ip(), address.port(), directory.display());
+    let ip = address.ip();
+    let port = address.port();
+    let folder = directory.display();
     fs::write(
         directory.join("nsd.conf"),
         format!(
@@ -237,7 +242,9 @@ zone:
 
 /// Writes `knot.conf` and returns the arguments of knotd.
 pub fn knot(directory: &Path, address: SocketAddr) -> io::Result<Vec<String>> {
-    let (ip, port, folder) = (address.ip(), address.port(), directory.display());
+    let ip = address.ip();
+    let port = address.port();
+    let folder = directory.display();
     fs::write(
         directory.join("knot.conf"),
         format!(
@@ -265,7 +272,9 @@ zone:
 }
 
 fn bind(directory: &Path, address: SocketAddr) -> io::Result<Vec<String>> {
-    let (ip, port, folder) = (address.ip(), address.port(), directory.display());
+    let ip = address.ip();
+    let port = address.port();
+    let folder = directory.display();
     fs::write(
         directory.join("named.conf"),
         format!(
@@ -295,7 +304,9 @@ zone \"{ZONE}\" {{ type primary; file \"zone\"; }};
 }
 
 fn pdns(directory: &Path, address: SocketAddr) -> io::Result<Vec<String>> {
-    let (ip, port, folder) = (address.ip(), address.port(), directory.display());
+    let ip = address.ip();
+    let port = address.port();
+    let folder = directory.display();
     fs::write(directory.join("named.conf"), format!("zone \"{ZONE}\" {{ type master; file \"{folder}/zone\"; }};\n"))?;
     // The last line disables queries to the Internet for known vulnerabilities.
     fs::write(
@@ -326,7 +337,8 @@ security-poll-suffix=
 }
 
 fn coredns(directory: &Path, address: SocketAddr) -> io::Result<Vec<String>> {
-    let (ip, port) = (address.ip(), address.port());
+    let ip = address.ip();
+    let port = address.port();
     // CoreDNS has one core and therefore needs one socket.
     fs::write(
         directory.join("Corefile"),

@@ -105,7 +105,8 @@ impl Server {
             let config = browsers::write_signpost(directory, address, loopback(free_port()), gateways)?;
             Ok(vec!["serve".into(), "--config".into(), config.display().to_string()])
         };
-        let (version, addresses) = (version(program, &["--version"]), ExpectedAddresses::NearestGateway(gateways));
+        let version = version(program, &["--version"]);
+        let addresses = ExpectedAddresses::NearestGateway(gateways);
         Server::start(ServerCommand { name, version, program, addresses, prepare: &prepare }, &[core])
     }
 
@@ -119,7 +120,9 @@ impl Server {
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
         let arguments = |address: SocketAddr| [ECHO.into(), address.to_string(), length.to_string()];
         let prepare = |_: &Path, address| Ok(arguments(address).into());
-        let (name, version, addresses) = ("floor", String::new(), ExpectedAddresses::All);
+        let name = "floor";
+        let version = String::new();
+        let addresses = ExpectedAddresses::All;
         let command = ServerCommand { name, version, program: &program, addresses, prepare: &prepare };
         Server::start_and_check(command, address, cores, &|_| Ok(()))
     }

@@ -63,7 +63,8 @@ fn start_signed(core: usize) -> Result<Server, String> {
         fs::write(&config, text.replace("limits: {", "limits: {signaturesPerSecond: 10000000, "))?;
         Ok(vec!["serve".into(), "--config".into(), config.display().to_string()])
     };
-    let (program, addresses) = (Path::new(env!("CARGO_BIN_EXE_signpost")), ExpectedAddresses::Signed);
+    let program = Path::new(env!("CARGO_BIN_EXE_signpost"));
+    let addresses = ExpectedAddresses::Signed;
     Server::start(
         ServerCommand { name: "signed", version: String::new(), program, addresses, prepare: &prepare },
         &[core],
@@ -72,12 +73,14 @@ fn start_signed(core: usize) -> Result<Server, String> {
 
 fn start_knot(core: usize) -> Result<Server, String> {
     let prepare = |directory: &Path, address| {
-        let (arguments, config) = (peers::knot(directory, address)?, directory.join("knot.conf"));
+        let arguments = peers::knot(directory, address)?;
+        let config = directory.join("knot.conf");
         fs::write(directory.join("zone"), browsers::zone_file(GATEWAYS))?;
         fs::write(&config, fs::read_to_string(&config)?.replace(SERVICE_ZONE, ZONE) + "  module: mod-onlinesign\n")?;
         Ok(arguments)
     };
-    let ((program, version), addresses) = (peers::find("knot")?, ExpectedAddresses::Signed);
+    let (program, version) = peers::find("knot")?;
+    let addresses = ExpectedAddresses::Signed;
     Server::start(ServerCommand { name: "knot", version, program: &program, addresses, prepare: &prepare }, &[core])
 }
 
@@ -105,7 +108,8 @@ fn compare(rig: &mut Rig<'_>, mix: Mix, servers: [&Server; 2], target: f64) -> i
     let ratio = |[signed, other]: &[Sample; 2]| signed.nanoseconds() / other.nanoseconds();
     let (low, high) = rounds.iter().map(ratio).fold((f64::MAX, 0_f64), |(low, high), r| (low.min(r), high.max(r)));
     let [signed, other] = [0, 1].map(|index| format!("{:.0}", median(&rounds, |pair| pair[index].nanoseconds())));
-    let (ratio, spread) = (format!("{:.3}", median(&rounds, ratio)), format!("{low:.3}–{high:.3}"));
+    let ratio = format!("{:.3}", median(&rounds, ratio));
+    let spread = format!("{low:.3}–{high:.3}");
     Ok(vec![mix.name().into(), servers[1].name.into(), signed, other, ratio, spread, target.to_string()])
 }
 

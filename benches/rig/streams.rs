@@ -176,7 +176,8 @@ struct TcpClients {
 impl TcpClients {
     /// Sends queries for `time`, and returns the number of answers. A missing or incorrect answer is an error.
     fn run(self, server: SocketAddr, time: Duration) -> io::Result<u64> {
-        let (mut random, mut answers) = (Random::new(4), 0);
+        let mut random = Random::new(4);
+        let mut answers = 0;
         let mut send = |stream: Option<BufReader<TcpStream>>| {
             let mut stream = stream.map_or_else(|| connect(server), Ok)?;
             stream.get_mut().write_all(&self.queries(&mut random)).map(|()| stream)

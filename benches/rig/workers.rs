@@ -105,7 +105,9 @@ fn measure_server(
     let each: Vec<u64> = after.iter().map(spent).collect();
     let all = each.iter().sum::<u64>() as f64;
     let busiest = each.iter().max().copied().unwrap_or(0) as f64 / all.max(1.0);
-    let (lost, wrong, first_error) = (tally.lost, tally.wrong, tally.first_error);
+    let lost = tally.lost;
+    let wrong = tally.wrong;
+    let first_error = tally.first_error;
     let rate = tally.answers as f64 / tally.elapsed.as_secs_f64();
     Ok(Sample { nanoseconds: all / tally.answers.max(1) as f64, busiest, rate, lost, wrong, first_error })
 }

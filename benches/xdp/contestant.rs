@@ -96,7 +96,9 @@ impl Contestant {
         let echoes = matches!(kind, Kind::Echo | Kind::Reflector);
         let expected = if echoes { ExpectedReply::Echoes } else { ExpectedReply::Answers };
         let generator = Generator::attach(&wire, queries, expected)?;
-        let (address, admin, core) = (SocketAddr::from((wire.server, PORT)), loopback(free_port()), cores.server);
+        let address = SocketAddr::from((wire.server, PORT));
+        let admin = loopback(free_port());
+        let core = cores.server;
         let signpost = |xdp: Option<String>| start_signpost(address, admin, xdp, core).map(Implementation::Process);
         let implementation = match kind {
             Kind::Echo => {
@@ -134,7 +136,8 @@ impl Contestant {
     /// Measures the server. Its threads sleep before and after the run, so that their CPU times are up to date.
     pub fn measure(&mut self, time: Duration) -> Result<Sample> {
         self.run(WARM_UP)?;
-        let (before, at_sockets) = (self.cpu()?, network::datagrams_at_sockets()?);
+        let before = self.cpu()?;
+        let at_sockets = network::datagrams_at_sockets()?;
         let tally = self.run(time)?;
         let after = self.cpu()?;
         let [process, kernel, generator] = [0, 1, 2].map(|part| after[part].saturating_sub(before[part]));
@@ -178,7 +181,8 @@ fn start_signpost(address: SocketAddr, admin: SocketAddr, xdp: Option<String>, c
         }
         Ok(vec!["serve".into(), "--config".into(), config.display().to_string()])
     };
-    let (version, addresses) = (version(program, &["--version"]), ExpectedAddresses::All);
+    let version = version(program, &["--version"]);
+    let addresses = ExpectedAddresses::All;
     let command = ServerCommand { name: "signpost", version, program, addresses, prepare: &prepare };
     let server = Server::start_at(command, address, &[core])?;
     if xdp.is_some() {

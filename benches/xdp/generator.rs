@@ -110,7 +110,8 @@ impl Generator {
 
 /// Returns queries for the A records of `count` different services, in random order.
 pub fn queries(count: u32) -> Vec<Vec<u8>> {
-    let (mut random, mut seen) = (Random::new(1), HashSet::new());
+    let mut random = Random::new(1);
+    let mut seen = HashSet::new();
     let draw = || {
         let mut query = Vec::new();
         write_burst(Mix::Edns, 1, 0, &mut query, &mut random);

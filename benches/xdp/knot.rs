@@ -41,7 +41,8 @@ pub fn start(address: SocketAddr, interface: Option<&str>, core: usize) -> Resul
             }
             Ok(arguments)
         };
-        let (program, addresses) = (Path::new("env"), ExpectedAddresses::All);
+        let program = Path::new("env");
+        let addresses = ExpectedAddresses::All;
         Server::start_at(
             ServerCommand { name: "knot", version, program, addresses, prepare: &prepare },
             address,

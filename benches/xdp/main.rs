@@ -72,7 +72,8 @@ fn main() -> ExitCode {
 
 impl Options {
     fn read(arguments: &[String]) -> Result<Options> {
-        let (time, poll) = (Duration::from_millis(500), Duration::from_micros(100));
+        let time = Duration::from_millis(500);
+        let poll = Duration::from_micros(100);
         let mut options = Options { quick: false, rounds: 25, time, names: SERVICES, poll, kinds: Kind::ALL.to_vec() };
         let mut arguments = arguments.iter().cloned();
         while let Some(option) = arguments.next() {

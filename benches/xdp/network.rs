@@ -48,8 +48,10 @@ impl Wire {
     pub fn new(number: u8, cores: Cores, poll_interval: Duration) -> Result<Wire> {
         // The names of the NAPI threads contain this name, and all namespaces see these threads.
         let interface = format!("x{}-{number}", process::id());
-        let (server, client) = (Ipv4Addr::new(10, 0, number, 1), Ipv4Addr::new(10, 0, number, 2));
-        let (server_mac, client_mac) = (SERVER.mac_text(), CLIENT.mac_text());
+        let server = Ipv4Addr::new(10, 0, number, 1);
+        let client = Ipv4Addr::new(10, 0, number, 2);
+        let server_mac = SERVER.mac_text();
+        let client_mac = CLIENT.mac_text();
         let end = format!("name {interface} numrxqueues 1 numtxqueues 1");
         run(&format!("ip link add {end} address {server_mac} type veth peer {end} address {client_mac} netns client"))?;
         run(&format!("ip address add {server}/24 dev {interface}"))?;

@@ -79,7 +79,8 @@ fn ratios(measured: &[Measured], server: Kind, reference: Kind) -> Option<Rounds
 }
 
 pub fn report(measured: &[Measured]) -> String {
-    let (mut costs, mut details) = (Table::new(COST_COLUMNS, 1), Table::new(DETAIL_COLUMNS, 1));
+    let mut costs = Table::new(COST_COLUMNS, 1);
+    let mut details = Table::new(DETAIL_COLUMNS, 1);
     for server in measured {
         let name = [server.kind.name().to_owned()];
         let ratio = |to| ratios(measured, server.kind, to).map(|ratios| ratios.cells(3)).unwrap_or_default();

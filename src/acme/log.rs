@@ -53,8 +53,10 @@ impl LoggedUpdate {
         received_at: i64,
         active: &ActiveConfig,
     ) -> Result<LoggedUpdate, Rejection> {
-        let (changes, signature) = (request.changes(active)?, request.signature());
-        let (key, mac) = (request.key_name(), signature.mac.clone());
+        let changes = request.changes(active)?;
+        let signature = request.signature();
+        let key = request.key_name();
+        let mac = signature.mac.clone();
         Ok(LoggedUpdate { key, octets: octets.to_vec(), mac, signed_at: signature.time, received_at, changes })
     }
 
@@ -216,10 +218,12 @@ struct Effects<'a> {
 
 impl<'a> Effects<'a> {
     fn new(updates: impl Iterator<Item = &'a LoggedUpdate>) -> Effects<'a> {
-        let (mut updates, mut effects) = (Vec::from_iter(updates), Effects::default());
+        let mut updates = Vec::from_iter(updates);
+        let mut effects = Effects::default();
         updates.sort_by_key(|update| (update.signed_at, update.received_at, &update.mac));
         for update in updates {
-            let (mac, mut deleted) = (&update.mac[..], Vec::new());
+            let mac = &update.mac[..];
+            let mut deleted = Vec::new();
             for change in &update.changes {
                 let values = &mut effects.values;
                 match change {
@@ -258,7 +262,8 @@ mod tests {
     use super::*;
 
     fn logged(signed_at: u64, received_at: i64, change: fn(Name, Vec<u8>) -> ChallengeChange) -> LoggedUpdate {
-        let (changes, mac) = (vec![change(Name::root(), b"v".to_vec())], received_at.to_be_bytes().to_vec());
+        let changes = vec![change(Name::root(), b"v".to_vec())];
+        let mac = received_at.to_be_bytes().to_vec();
         LoggedUpdate { key: "k".to_owned(), octets: Vec::new(), mac, signed_at, received_at, changes }
     }
 
@@ -298,7 +303,8 @@ mod tests {
 
     #[test]
     fn a_deletion_stays_as_long_as_another_cluster_has_the_addition() {
-        let (mut log, [addition, deletion]) = (empty_log(), old_pair());
+        let mut log = empty_log();
+        let [addition, deletion] = old_pair();
         assert!(read(&mut log, "a", vec![addition]).is_empty());
         assert_eq!(read(&mut log, "b", vec![deletion]), [1]);
         assert_eq!(read(&mut log, "a", Vec::new()), [2]);
@@ -308,7 +314,8 @@ mod tests {
 
     #[test]
     fn a_value_ends_although_its_deletion_was_missed() {
-        let (mut log, [addition, _]) = (empty_log(), old_pair());
+        let mut log = empty_log();
+        let [addition, _] = old_pair();
         read(&mut log, "a", vec![addition]);
         assert_eq!(log.updates["k"].len(), 1);
         read(&mut log, "a", Vec::new());
@@ -317,7 +324,8 @@ mod tests {
 
     #[test]
     fn old_updates_count_against_the_limit_only_while_their_values_live() {
-        let (mut log, [addition, deletion]) = (empty_log(), old_pair());
+        let mut log = empty_log();
+        let [addition, deletion] = old_pair();
         let next = logged(addition.signed_at + 1, 3, |name, _| ChallengeChange::Add(name, b"w".to_vec()));
         read(&mut log, "a", vec![LoggedUpdate { octets: vec![0; MAX_OCTETS], ..addition }]);
         assert!(log.admit(&next).is_err() && log.admit(&deletion).is_ok());

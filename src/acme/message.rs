@@ -121,7 +121,8 @@ impl ClientMessage {
 
     /// Returns the changes of a verified update, if its key may make all of them (RFC 2136 section 3).
     pub fn changes(&self, active: &ActiveConfig) -> Result<Vec<ChallengeChange>, Rejection> {
-        let (message, (key, _)) = (&self.message, self.signer.as_ref().expect("the signature was verified"));
+        let message = &self.message;
+        let (key, _) = self.signer.as_ref().expect("the signature was verified");
         let ([zone], OpCode::Update) = (&message.queries[..], message.metadata.op_code) else {
             return Err(UpdateResult::Malformed.because("an update needs exactly one zone"));
         };

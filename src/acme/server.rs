@@ -67,7 +67,8 @@ impl RequestHandler for UpdateHandler {
             builder.build(content.metadata, &content.answers, &content.authorities, [], [])
         };
         // The MAC covers the octets as they are sent, and the server compresses names differently from `Message::to_vec`.
-        let (mut response, mut unsigned) = (build(), Vec::new());
+        let mut response = build();
+        let mut unsigned = Vec::new();
         let encoded = build().destructive_emit(&mut BinEncoder::new(&mut unsigned));
         if let Some(signature) = encoded.ok().and_then(|_| message.sign(&unsigned, error)) {
             response.set_signature(Box::new(signature));

@@ -77,8 +77,8 @@ async fn append(
     is_obsolete: impl Fn(&[u8]) -> bool,
 ) -> Result<(), ApiError> {
     let namespace = &cluster.acme.as_ref().expect("the own cluster has an API server").namespace;
-    let (config_maps, name) =
-        (collection(ObjectKind::AcmeUpdates).in_namespace(namespace.as_str()), key.config_map_name());
+    let config_maps = collection(ObjectKind::AcmeUpdates).in_namespace(namespace.as_str());
+    let name = key.config_map_name();
     let entry = format!("{}.{}", update.received_at, BASE64_URL_SAFE_NO_PAD.encode(&update.mac[..12]));
     let new = json!({
         "apiVersion": config_maps.api_version,

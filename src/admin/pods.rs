@@ -91,14 +91,16 @@ impl PodSearch {
         let list: Value = serde_json::from_slice(&output.stdout)
             .map_err(|_| "kubectl cannot list the pods; it needs the API server and the role signpost-operator")?;
         let ranked = |pod: &Value| {
-            let (metadata, status) = (&pod["metadata"], &pod["status"]);
+            let metadata = &pod["metadata"];
+            let status = &pod["status"];
             let component = &metadata["labels"]["app.kubernetes.io/component"];
             let rank =
                 COMPONENTS.iter().position(|known| component == known).filter(|_| status["phase"] == "Running")?;
             let is_ready = metadata["deletionTimestamp"].is_null()
                 && items(&status["conditions"]).any(|one| one["type"] == "Ready" && one["status"] == "True");
-            let (context, namespace, name) =
-                (context.clone(), namespace.clone(), metadata["name"].as_str()?.to_owned());
+            let context = context.clone();
+            let namespace = namespace.clone();
+            let name = metadata["name"].as_str()?.to_owned();
             let rank = (!is_ready, rank);
             Some((rank, InstancePod { context, namespace, name, is_ready }))
         };
@@ -168,7 +170,8 @@ impl InstancePod {
         let read =
             move || BufReader::new(reader).lines().map_while(Result::ok).for_each(|line| drop(sender.send(line)));
         thread::Builder::new().name("kubectl".to_owned()).spawn(read).map_err(cannot_run)?;
-        let (start, mut last) = (Instant::now(), format!("no response within {FORWARD_TIMEOUT:?}"));
+        let start = Instant::now();
+        let mut last = format!("no response within {FORWARD_TIMEOUT:?}");
         while let Ok(line) = lines.recv_timeout(FORWARD_TIMEOUT.saturating_sub(start.elapsed())) {
             if let Some(address) =
                 line.strip_prefix("Forwarding from ").and_then(|rest| rest.split(' ').next()?.parse().ok())

@@ -42,7 +42,8 @@ pub fn run(arguments: ExplainArgs) -> Result<String, String> {
 
 fn explain_files(path: &Path, request: ExplainRequest) -> Result<Explanation, String> {
     let offline = Offline::read(path).map_err(|error| error.to_string())?;
-    let (config, reader) = (offline.config.clone(), offline.reader.clone());
+    let config = offline.config.clone();
+    let reader = offline.reader.clone();
     let answer = random_seed().and_then(|seed| TableAnswer::new(config, reader, request, seed, &location_lookup()));
     Ok(answer.map_err(|error| error.to_string())?.explain(Some(&offline.inspector())))
 }

@@ -30,7 +30,8 @@ pub struct DiagnoseArgs {
 
 pub fn run(arguments: &DiagnoseArgs) -> Result<ExitCode, String> {
     let DiagnoseArgs { config, pods, local, stub, output } = arguments;
-    let (path, mut printer) = (config.path(), FindingPrinter { output: output.format, findings: Vec::new() });
+    let path = config.path();
+    let mut printer = FindingPrinter { output: output.format, findings: Vec::new() };
     if *local || !pods.selects_pods(path.as_deref().ok()) {
         diagnose::run(&path?, stub, &mut |subject, finding| printer.print(subject, finding));
     } else {

@@ -46,7 +46,8 @@ pub struct InitArgs {
 pub fn run(arguments: &InitArgs) -> Result<String, String> {
     let InitArgs { selection, production, local, name_servers, publish, dnssec, config, remove, yes } = arguments;
     handle_signals(Some("interrupted: run the same command again to complete the work"))?;
-    let (path, runtime) = (config.path.clone().unwrap_or(DEFAULT_FILE.into()), runtime()?);
+    let path = config.path.clone().unwrap_or(DEFAULT_FILE.into());
+    let runtime = runtime()?;
     let incomplete =
         |error| format!("{error}\nthe work is incomplete: remove the cause, then run the same command again");
     if !(*local || publish.is_some() || setup::is_local(&path) || *remove && !Production::exists(&path)) {

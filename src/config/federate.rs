@@ -70,7 +70,8 @@ impl FederateConfig {
             "the zone is longer than 63 characters and cannot be the default of the key `name`: set `name`",
         );
         let api = ClusterSource::read_api(&at.required("api"));
-        let (entries, secrets) = (at.key("clusters").list(MAX_CLUSTERS, "clusters"), at.key("clusterSecrets").if_set());
+        let entries = at.key("clusters").list(MAX_CLUSTERS, "clusters");
+        let secrets = at.key("clusterSecrets").if_set();
         at.key("clusters")
             .report_if(entries.is_empty() && secrets.is_none(), "at least one cluster is needed, or clusterSecrets");
         let mut distinct = DistinctClusters::default();

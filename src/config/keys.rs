@@ -63,7 +63,8 @@ impl KeyFile {
     /// Writes the first file of a zone. It never replaces a file, because a DS record may depend on it.
     pub fn create_with(directory: &Path, zone: &Name, signing: PrivateKey, ttl: u32) -> Result<ZoneKeys, String> {
         let file = KeyFile { zone: zone.to_string(), ttl, signing, next: None, previous: None, wait_until: None };
-        let (keys, path) = (file.keys()?, KeyFile::path(directory, zone));
+        let keys = file.keys()?;
+        let path = KeyFile::path(directory, zone);
         let written = create_private_directory(directory).and_then(|()| write_new(&path, &file.to_json()));
         written.map(|()| keys).map_err(|error| match path.exists() && error.kind() == ErrorKind::AlreadyExists {
             true => format!("{} exists: `signpost keys rollover` replaces its key", path.display()),
@@ -100,8 +101,8 @@ impl KeyFile {
         } else if !(1..=86_400).contains(&self.ttl) {
             return Err(format!("the ttl {} is out of range: 1 to 86400 s", self.ttl));
         }
-        let (active, other) =
-            (self.signing.load()?, self.next.as_ref().or(self.previous.as_ref()).map(PrivateKey::load).transpose()?);
+        let active = self.signing.load()?;
+        let other = self.next.as_ref().or(self.previous.as_ref()).map(PrivateKey::load).transpose()?;
         match other.as_ref().is_some_and(|other| other.tag == active.tag) {
             true => Err(format!("both keys have the tag {}", active.tag)),
             false => Ok(ZoneKeys { active, other, ttl: self.ttl }),
@@ -131,7 +132,8 @@ impl PrivateKey {
     }
 
     pub fn load(&self) -> Result<SigningKey, String> {
-        let (pkcs8, random) = (BASE64_STANDARD.decode(&self.pkcs8).unwrap_or_default(), SystemRandom::new());
+        let pkcs8 = BASE64_STANDARD.decode(&self.pkcs8).unwrap_or_default();
+        let random = SystemRandom::new();
         let invalid = |error| format!("a key is damaged, or does not have the algorithm {} ({error})", self.algorithm);
         match self.algorithm {
             13 => {

@@ -50,7 +50,8 @@ impl Machine for ThisMachine {
             return Ok(CookieSecrets { active, other: None });
         };
         let text = read_secret_file(path, "the file with the cookie secrets")?;
-        let (path, mut secrets) = (path.display(), Vec::new());
+        let path = path.display();
+        let mut secrets = Vec::new();
         for (number, line) in (1..).zip(text.lines().map(str::trim)) {
             if !line.is_empty() && !line.starts_with('#') {
                 let secret = CookieSecret::parse(line);

@@ -98,7 +98,9 @@ impl Keys {
     /// Returns the schema of the key with this path. A key without forms is the item of an empty list, and a text.
     fn schema(&self, path: &str, is_optional: bool) -> Json {
         let mut schema = Map::new();
-        let (mut types, mut words, mut required) = (Vec::new(), Vec::new(), Vec::new());
+        let mut types = Vec::new();
+        let mut words = Vec::new();
+        let mut required = Vec::new();
         let forms = self.forms.get(path).map_or(&[Form::Text][..], |forms| forms);
         for form in forms {
             let (kind, keywords) = match form {

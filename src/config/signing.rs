@@ -33,7 +33,8 @@ pub fn validation_problems(config: &Config, zones: &[ZoneData]) -> Vec<String> {
 }
 
 fn wrong_ds(child: &ZoneConfig, parent: &ZoneData) -> Option<String> {
-    let (name, records) = (&child.name, &parent.set(&child.name, rtype::DS)?.rdatas);
+    let name = &child.name;
+    let records = &parent.set(&child.name, rtype::DS)?.rdatas;
     let reason = match child.dnssec.as_ref().map(|dnssec| &dnssec.keys) {
         Some(keys) if keys.all().any(|key| records.iter().any(|ds| is_ds_of(ds, name, &key.dnskey))) => return None,
         Some(keys) => format!("which matches no key; replace it by `{}`", keys.active.ds_record(name)),

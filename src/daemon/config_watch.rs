@@ -24,7 +24,8 @@ pub struct ConfigWatch {
 impl ConfigWatch {
     /// Starts the watch. Call it before the file is read, so that no change is missed.
     pub fn new(file: Option<&Path>) -> ConfigWatch {
-        let (stamp, mut checks) = (file.and_then(FileStamp::read), interval(POLL_INTERVAL));
+        let stamp = file.and_then(FileStamp::read);
+        let mut checks = interval(POLL_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ConfigWatch { file: file.map(Path::to_owned), loaded: stamp, seen: stamp, loaded_at: Instant::now(), checks }
     }

@@ -57,7 +57,8 @@ pub async fn follow(active: SharedConfig, metrics: Arc<Metrics>) {
             if failures.contains_key(&url) || is_recent && origins.get(&file) == Some(&url) {
                 continue;
             }
-            let (from, to) = (url.clone(), file.clone());
+            let from = url.clone();
+            let to = file.clone();
             let download = tokio::task::spawn_blocking(move || fetch(&from, &to, Instant::now() + TIMEOUT));
             if download.await.unwrap_or(false) {
                 metrics.location_downloads.increment(ReloadResult::Applied);

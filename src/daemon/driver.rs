@@ -307,7 +307,8 @@ impl Driver {
         // The services of the other clusters start the probes of fixed addresses, whose health must be known by then.
         clusters.sort_by_key(|(_, cluster)| !cluster.source.has_addresses());
         for (id, cluster) in clusters {
-            let (state_directory, name) = (directory.clone(), cluster.name.clone());
+            let state_directory = directory.clone();
+            let name = cluster.name.clone();
             let read = spawn_blocking(move || snapshot::read(&state_directory, &name)).await;
             let error = match read {
                 Ok(Ok(None)) => continue,

@@ -38,7 +38,8 @@ pub async fn follow(config: Arc<Config>, metrics: Arc<Metrics>, changed: Arc<Not
 pub fn apply_to(config: &mut Config, metrics: &Metrics) {
     for zone in &mut config.zones {
         let Ok(Some(dnssec)) = read_changed(zone) else { continue };
-        let (signing, published) = (dnssec.keys.active.tag, dnssec.keys.other.as_ref().map(|key| key.tag));
+        let signing = dnssec.keys.active.tag;
+        let published = dnssec.keys.other.as_ref().map(|key| key.tag);
         info!(zone = %zone.name, signing, published, "DNSSEC keys reloaded");
         metrics.key_reloads.increment(ReloadResult::Applied);
         zone.dnssec = Some(dnssec);

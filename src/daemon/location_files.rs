@@ -127,9 +127,11 @@ fn parse_latencies(config: &Config, text: &str) -> (BTreeMap<IpNet, RoundTrips>,
 pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
     let stamps = files(config).into_iter().map(FileStamp::read).collect();
     let mut errors = Vec::new();
-    let (mut unusable, mut rejected_lines) = (Vec::new(), 0);
+    let mut unusable = Vec::new();
+    let mut rejected_lines = 0;
     let mut read_lines = |path: &Path, parse: &mut dyn FnMut(&str) -> Vec<PlaceFileError>| {
-        let (parsed, path) = (read_text(path).map(|text| parse(&text)), || path.to_owned());
+        let parsed = read_text(path).map(|text| parse(&text));
+        let path = || path.to_owned();
         unusable.push(parsed.is_err());
         match parsed {
             Ok(lines) => {
@@ -142,7 +144,8 @@ pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
             Err(error) => errors.push(LocationFileError::Unreadable { path: path(), error }),
         }
     };
-    let (mut places, mut measured) = (GeoLayer::new(), BTreeMap::new());
+    let mut places = GeoLayer::new();
+    let mut measured = BTreeMap::new();
     for path in place_files(config) {
         read_lines(path, &mut |text| {
             let (layer, lines) = parse_place_file(text, |region| is_known(config, region));
@@ -198,7 +201,9 @@ pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
 /// that their networks can be joined. A database of cities would otherwise need gigabytes.
 fn read_layer(bytes: &[u8], database: &Database, config: &Config) -> Result<GeoLayer, DatabaseError> {
     let needs_codes = config.client_selectors().iter().any(|selector| selector.has_codes());
-    let (sites, distances, mut first) = (config.cluster_sites(), config.location.region_distances(), HashMap::new());
+    let sites = config.cluster_sites();
+    let distances = config.location.region_distances();
+    let mut first = HashMap::new();
     read_database(bytes, |network| {
         let mut location = match needs_codes {
             true => location_with_codes(network, database)?,
@@ -213,7 +218,8 @@ fn read_layer(bytes: &[u8], database: &Database, config: &Config) -> Result<GeoL
 
 /// Returns a warning for each kind of code that `clients` uses and none of the `databases` has.
 fn missing_codes(config: &Config, databases: &[GeoLayer]) -> Vec<LocationFileError> {
-    let (selectors, locations) = (config.client_selectors(), || databases.iter().flatten().map(|(_, at)| at));
+    let selectors = config.client_selectors();
+    let locations = || databases.iter().flatten().map(|(_, at)| at);
     let lacks_countries =
         selectors.iter().any(|own| !own.countries.is_empty()) && locations().all(|at| at.country.is_none());
     let lacks_continents =
@@ -276,7 +282,8 @@ fn find_round_trips(config: &Config, address: IpAddr) -> Option<LocationMatch> {
     let networks = parse_latencies(config, &read_text(path).ok()?).0.into_iter();
     let (prefix, times) = networks.filter(|(net, _)| net.contains(&address)).max_by_key(|(net, _)| net.prefix_len())?;
     let named = |(id, time): (_, Duration)| (config.cluster(id).name.to_string(), time.as_micros() as f64 / 1e3);
-    let (source, milliseconds) = (path.display().to_string(), times.into_iter().map(named).collect());
+    let source = path.display().to_string();
+    let milliseconds = times.into_iter().map(named).collect();
     Some(LocationMatch { prefix, region: None, source, latitude: None, longitude: None, milliseconds })
 }
 

@@ -149,7 +149,8 @@ impl Daemon {
     /// cluster's `ClusterId` alone does not prevent this.
     fn keeps_source(&self, config: &Config, name: &Label) -> bool {
         let same_limits = source_limits(&config.limits) == source_limits(&self.config.limits);
-        let (old, new) = (self.config.find_cluster(name), config.find_cluster(name));
+        let old = self.config.find_cluster(name);
+        let new = config.find_cluster(name);
         same_limits
             && old.zip(new).is_some_and(|((_, old), (_, new))| {
                 is_same_source(old, new) && has_same_kubeconfig(&self.config, config, &new.source)

@@ -213,7 +213,8 @@ impl SnapshotWriter {
         lock(&self.dirty_clusters.clusters).remove(&cluster);
         let start = self.inspector.inspect(move |state| snapshot_start(state, cluster)).await;
         let Some(start) = start.flatten() else { return true };
-        let (name, written) = (start.head.cluster.clone(), start.head.written);
+        let name = start.head.cluster.clone();
+        let written = start.head.written;
         match self.write(cluster, start).await {
             Ok(()) => {
                 self.dirty_clusters.written.fetch_add(1, Ordering::Relaxed);

@@ -41,7 +41,8 @@ impl SourceThreads {
 
     fn start(&self) -> io::Result<Handle> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let (handle, stop) = (runtime.handle().clone(), self.stop.clone());
+        let handle = runtime.handle().clone();
+        let stop = self.stop.clone();
         let run = move || {
             runtime.block_on(stop.cancelled());
             // Does not wait for blocking tasks, because a credential plugin can hang.
@@ -75,7 +76,8 @@ mod tests {
         let different: BTreeSet<String> = seen.iter().map(|id| format!("{id:?}")).collect();
         assert_eq!(different.len(), cores);
         assert!(!seen.contains(&thread::current().id()));
-        let (handle, stop) = (threads.next(), threads.stop.clone());
+        let handle = threads.next();
+        let stop = threads.stop.clone();
         drop(threads);
         assert!(stop.is_cancelled());
         // The runtime's tasks end with its thread.

@@ -206,7 +206,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_shutdown_keeps_its_order_and_gives_up_on_a_hanging_task() {
-        let (mut tasks, (sender, stopped)) = (Tasks::default(), std::sync::mpsc::channel());
+        let mut tasks = Tasks::default();
+        let (sender, stopped) = std::sync::mpsc::channel();
         tasks.start(TaskName::Publish, |_| std::future::pending());
         for (name, seconds) in [(TaskName::Driver, 1), (TaskName::Snapshots, 2), (TaskName::QueryLog, 3)] {
             let sender = sender.clone();

@@ -27,7 +27,8 @@ fn try_check(config: &Config, zone: &ZoneConfig, resolver: Option<SocketAddr>) -
     let filter = ServiceFilter { search, limit: Some(MAX_NAMES), ..ServiceFilter::default() };
     let page: ServicePage = Server::of(config).json("/services", filter)?;
     let served = page.services.iter().filter(|service| service.name_state.is_some());
-    let (mut found, mut missing) = (0_usize, Vec::new());
+    let mut found = 0_usize;
+    let mut missing = Vec::new();
     for host in served.filter_map(|service| HostName::parse(&service.name).ok()) {
         let own = config.host_zone(&host).filter(|own| own.name == zone.name);
         let Some(record) = own.and_then(|zone| zone.alias_record(&host)) else { continue };

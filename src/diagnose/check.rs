@@ -92,11 +92,13 @@ impl CheckReport {
         let loaded =
             LoadedConfig { config: config.clone(), zones: Arc::new(zones), geo_map, location_files, certificates };
         let offline = Offline::new(loaded, contents);
-        let (control, inspector) = (&offline.control, offline.inspector());
+        let control = &offline.control;
+        let inspector = offline.inspector();
         for (service, note) in control.notes().select(Category::is_omission) {
             self.warnings.push(notes::sentence(&inspector, service, note));
         }
-        let (services, zones) = (control.services(), config.zones.iter().filter(|zone| zone.schema.has_services()));
+        let services = control.services();
+        let zones = config.zones.iter().filter(|zone| zone.schema.has_services());
         self.zones = zones.map(|zone| ZoneReport::new(config, zone, &services)).collect();
     }
 
@@ -106,7 +108,8 @@ impl CheckReport {
 
     /// Loads all zone files and records their problems. Returns the valid zones.
     fn load_zones(&mut self, config: &Config) -> Vec<ZoneData> {
-        let (mut zones, mut invalid) = (Vec::new(), Vec::new());
+        let mut zones = Vec::new();
+        let mut invalid = Vec::new();
         for zone in &config.zones {
             match crate::config::zone_data(config, zone) {
                 Ok(data) => {

@@ -95,8 +95,10 @@ async fn check_leases(api: &ApiClient, cluster: &ClusterConfig) -> Option<Findin
     let leases = collection(ObjectKind::Lease).in_namespace(cluster.vote_namespace.as_ref()?.as_str());
     list_first(api, leases, MAX_LEASES).await.ok()?.iter().find_map(|lease| {
         let lease: Value = serde_json::from_slice(lease.bytes()).ok()?;
-        let (metadata, renewed) = (&lease["metadata"], lease["spec"]["renewTime"].as_str()?.parse().ok()?);
-        let (replica, other) = (metadata["name"].as_str()?, metadata["annotations"][CLUSTER_ANNOTATION].as_str()?);
+        let metadata = &lease["metadata"];
+        let renewed = lease["spec"]["renewTime"].as_str()?.parse().ok()?;
+        let replica = metadata["name"].as_str()?;
+        let other = metadata["annotations"][CLUSTER_ANNOTATION].as_str()?;
         let is_current = Timestamp::now().duration_since(renewed) < MAX_LEASE_AGE;
         (is_current && other != cluster.name.as_str()).then(|| {
             Finding::warned(format!(
@@ -230,7 +232,8 @@ mod tests {
             config.health = Some(HealthConfig { interval: None, timeout: None, thresholds, quorum });
             diagnose_voters(&config).map(|finding| finding.text)
         };
-        let (all, none) = (ExportRule::All, ExportRule::Nothing);
+        let all = ExportRule::All;
+        let none = ExportRule::Nothing;
         for (exports, part) in [
             (
                 &[all, all][..],

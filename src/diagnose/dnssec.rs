@@ -21,7 +21,8 @@ pub(super) fn check(
     mut servers: Vec<SocketAddr>,
     resolver: Option<SocketAddr>,
 ) -> Vec<Finding> {
-    let (name, resolver) = (&zone.name, resolver.ok_or_else(|| "the system has no resolver".to_owned()));
+    let name = &zone.name;
+    let resolver = resolver.ok_or_else(|| "the system has no resolver".to_owned());
     let Some(dnssec) = &zone.dnssec else {
         let records = resolver.and_then(|resolver| ask(resolver, &name.to_string(), RecordType::DS));
         let text =
@@ -48,7 +49,8 @@ pub(super) fn check(
 fn check_ds(server: SocketAddr, records: &[Record], data: &ZoneData, keys: &ZoneKeys) -> Finding {
     let zone = &data.apex;
     let is_foreign = |ds: &Record| data.foreign_keys().iter().any(|key| dnssec::is_ds_of(&rdata(ds), zone, key));
-    let (server, wanted) = (format!("the parent's name server {}", server.ip()), keys.active.ds_record(zone));
+    let server = format!("the parent's name server {}", server.ip());
+    let wanted = keys.active.ds_record(zone);
     match keys.all().find(|key| records.iter().any(|record| is_ds_of(record, zone, key))) {
         Some(key) if *key == keys.active => {
             Finding::passed(format!("{server} has the DS record of the key {}", key.tag))

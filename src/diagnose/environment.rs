@@ -188,7 +188,8 @@ fn check_cluster(cluster: &ClusterConfig, config: &Config, check_uid: impl FnOnc
             let text = format!("{} in {}", count_of(read.of_kind(ObjectKind::Service).len(), "Service"), read.origin);
             let mut findings = vec![Finding::passed(text)];
             if count > 0 {
-                let (problems, option) = (count_of(count, "problem"), config_option(&config.path));
+                let problems = count_of(count, "problem");
+                let option = config_option(&config.path);
                 let text = format!("{problems} in the manifests: run `signpost check{option}`");
                 findings.push(Finding::warned(text));
             }
@@ -282,7 +283,8 @@ fn check_listeners(config: &Config, report: &mut FindingSink<'_>) {
             if zone.schema == Schema::Mcs && !internal {
                 continue;
             }
-            let (subject, name) = (format!("listener {}", listener.address), zone.name.to_string());
+            let subject = format!("listener {}", listener.address);
+            let name = zone.name.to_string();
             let udp = query_udp(address, &listener.proxies, &name, RecordType::SOA);
             report(&subject, &describe_answer(&name, "UDP", udp));
             let tcp = query_tcp(address, &listener.proxies, &name, RecordType::SOA);
@@ -421,7 +423,8 @@ mod tests {
 
     #[test]
     fn a_zone_with_host_names_needs_a_probe_and_health_checks() {
-        let (config, mut zone) = (Config::with_clusters(Vec::new()), ZoneConfig::named("example.com"));
+        let config = Config::with_clusters(Vec::new());
+        let mut zone = ZoneConfig::named("example.com");
         assert!(check_probe(&config, &zone).text.contains("add `probe: https status=200-401`"));
         zone.probe = ProbeSpec::parse_for_route(RECOMMENDED_PROBE).ok();
         assert!(check_probe(&config, &zone).text.contains("add the section `health`"));

@@ -31,7 +31,8 @@ pub async fn check(cluster: &Label, link: &PeerLink, check_uid: impl FnOnce(Stri
 
 /// Returns the cluster's UID, and the seconds since the peer's last contact with its API server.
 async fn read(client: &PeerClient) -> Result<(Option<String>, f64), Box<dyn std::error::Error>> {
-    let (mut stream, mut uid) = (client.open(KindVersions::new()).await?, None);
+    let mut stream = client.open(KindVersions::new()).await?;
+    let mut uid = None;
     loop {
         for line in stream.next_block().await?.split_inclusive(|octet| *octet == b'\n') {
             match StreamLine::decode(line)? {

@@ -52,7 +52,8 @@ pub(super) fn check(
 /// Checks the permissions, and returns the objects of Signpost by domain name.
 async fn read_objects(publish: &PublishConfig) -> Result<BTreeMap<String, Content>, String> {
     let api = access::open(CLIENT_NAME, &publish.source, Timing::default()).await;
-    let (api, namespace) = (api.map_err(|error| describe_failure(&error))?, publish.namespace.as_str());
+    let api = api.map_err(|error| describe_failure(&error))?;
+    let namespace = publish.namespace.as_str();
     let leases = Collection::new("coordination.k8s.io/v1", "Lease", "leases");
     let verbs = ["list", "watch", "create", "patch", "delete"].map(|verb| (verb, DNS_ENDPOINTS));
     for (verb, kind) in verbs.into_iter().chain([("create", leases)]) {
@@ -92,10 +93,12 @@ fn check_zone(
     });
     let names = Vec::from_iter(chunks?.into_iter().flatten());
     let owner = find_owner(&names, publish.namespace.as_str());
-    let (mut unowned, mut differences) = (0, Vec::new());
+    let mut unowned = 0;
+    let mut differences = Vec::new();
     for (found, (_, content)) in names.iter().zip(objects) {
         if let Some(obstacle) = found.obstacle(owner) {
-            let (name, change) = (&found.name, found.takeover(content, owner).join("\n    "));
+            let name = &found.name;
+            let change = found.takeover(content, owner).join("\n    ");
             unowned += 1;
             print(Finding::failed(format!(
                 "ExternalDNS will never change {name}: {obstacle}. Stop its old writer, and then make this change in one \
@@ -105,7 +108,8 @@ fn check_zone(
             differences.extend(found.difference(content));
         }
     }
-    let (different, all) = (differences.len(), count_of(objects.len(), "name"));
+    let different = differences.len();
+    let all = count_of(objects.len(), "name");
     differences.into_iter().take(MAX_DIFFERENCES).for_each(|difference| print(Finding::failed(difference)));
     let text = format!("compared {all} with the provider, not owned: {unowned}, different: {different}");
     print(if unowned + different == 0 { Finding::passed(text) } else { Finding::warned(text) });
@@ -160,7 +164,8 @@ impl ProviderName {
         for rtype in [RecordType::A, RecordType::AAAA] {
             let addresses = read(name, rtype)?;
             found.has_cname |= addresses.is_none();
-            let (addresses, rtype) = (addresses.unwrap_or_default(), rtype.to_string());
+            let addresses = addresses.unwrap_or_default();
+            let rtype = rtype.to_string();
             let marks = if addresses.is_empty() { None } else { read(&mark_name(name, &rtype), RecordType::TXT)? };
             found.sets.push(ProviderSet { rtype, addresses, marks: marks.unwrap_or_default() });
         }

@@ -35,7 +35,8 @@ impl Confirmation<'_> {
     }
 
     fn request<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
-        let (cluster, service) = (self.cluster.name.to_string(), self.service.map(ToString::to_string));
+        let cluster = self.cluster.name.to_string();
+        let service = self.service.map(ToString::to_string);
         self.server.json(path, DirectivesRequest { cluster, service })
     }
 
@@ -47,7 +48,9 @@ impl Confirmation<'_> {
             return Ok(());
         }
         let more = if count > names.len() { format!(" and {} more", count - names.len()) } else { String::new() };
-        let (cluster, count, names) = (&self.cluster.name, count_of(count, "name"), names.join(", "));
+        let cluster = &self.cluster.name;
+        let count = count_of(count, "name");
+        let names = names.join(", ");
         eprintln!("warning: {cluster} is the last working cluster of {count}: {names}{more}");
         if is_confirmed || !stdin().is_terminal() {
             return Ok(());
@@ -106,7 +109,8 @@ impl Confirmation<'_> {
                     Err(error) => error,
                 };
             if start.elapsed() >= timeout {
-                let (cluster, server) = (&self.cluster.name, self.server);
+                let cluster = &self.cluster.name;
+                let server = self.server;
                 let advice = "; if a cluster is dead or cut off, set its `weight: 0` at all other instances and reload";
                 let advice = if self.config.has_peers() || server.pod().is_some() { advice } else { "" };
                 return Err(format!(

@@ -61,12 +61,14 @@ impl ClusterAccess {
             (None, named) if server.pod().is_some() => Ok(named.unwrap_or_else(|| source(None))),
             (None, Some(own)) if cluster.source.peer().is_some() || is_read_only(cluster).await => Ok(own),
             (None, None) if cluster.source.peer().is_some() => {
-                let (name, remedy) = (&cluster.name, "select the cluster with --context");
+                let name = &cluster.name;
+                let remedy = "select the cluster with --context";
                 Err(format!("peers cannot write, and your kubeconfig has no context \"{name}\": {remedy}"))
             }
             (None, _) => Ok(cluster.source.clone()),
             (Some(file), named) => named.or(Some(source(None)).filter(exists)).ok_or_else(|| {
-                let (file, name) = (file.display(), &cluster.name);
+                let file = file.display();
+                let name = &cluster.name;
                 format!("{file} cannot be read, or has neither a context \"{name}\" nor a current context: check the path, or use --context")
             }),
         }

@@ -79,7 +79,8 @@ impl FileWatch {
             match directory.follow(identity, &self.changed) {
                 Ok(is_replaced) => has_gap |= is_replaced,
                 Err(error) => {
-                    let (path, error) = (directory.path.display(), error.to_string());
+                    let path = directory.path.display();
+                    let error = error.to_string();
                     warn!(%path, error, "directory cannot be watched, polling it");
                 }
             }
@@ -121,7 +122,9 @@ impl DirectoryWatch {
         self.watcher = None;
         self.gone = Arc::default();
         if identity.is_some() {
-            let (changed, gone, watched) = (changed.clone(), self.gone.clone(), self.path.clone());
+            let changed = changed.clone();
+            let gone = self.gone.clone();
+            let watched = self.path.clone();
             let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
                 // An error means that the event queue has overflowed, so that changes were lost.
                 if event.as_ref().is_ok_and(|event| !is_change(event.kind)) {

@@ -44,10 +44,13 @@ pub struct BallotWrites {
 impl BallotWriter {
     /// Writes ballots until their channel is closed.
     pub async fn run(self, mut ballots: watch::Receiver<Ballot>) {
-        let (cluster, mut api, mut logged_error) = (&self.cluster.name, None, None);
+        let cluster = &self.cluster.name;
+        let mut api = None;
+        let mut logged_error = None;
         ballots.mark_changed();
         while ballots.changed().await.is_ok() {
-            let (ballot, start) = (ballots.borrow_and_update().clone(), Instant::now());
+            let ballot = ballots.borrow_and_update().clone();
+            let start = Instant::now();
             let Err(error) = self.write(&mut api, &ballot).await else {
                 self.writes.written.fetch_add(1, Relaxed);
                 if logged_error.take().is_some() {
@@ -57,7 +60,8 @@ impl BallotWriter {
             };
             self.writes.failed.fetch_add(1, Relaxed);
             if logged_error.replace(error.reason()) != Some(error.reason()) {
-                let (reason, error) = (error.reason().label(), error.to_string());
+                let reason = error.reason().label();
+                let error = error.to_string();
                 warn!(%cluster, lease = %ballot.instance, reason, error, "cannot write votes, retrying");
             }
             sleep_until(start + error.retry_after().unwrap_or_default().clamp(BALLOT_INTERVAL, MAX_RETRY_DELAY)).await;
@@ -66,13 +70,15 @@ impl BallotWriter {
 
     /// Writes the Lease. The client is created for the first write.
     async fn write(&self, api: &mut Option<ApiClient>, ballot: &Ballot) -> Result<(), ApiError> {
-        let (cluster, timing) = (&self.cluster, Timing { write_timeout: WRITE_TIMEOUT, ..Timing::default() });
+        let cluster = &self.cluster;
+        let timing = Timing { write_timeout: WRITE_TIMEOUT, ..Timing::default() };
         let api = match api {
             Some(api) => api,
             None => api.insert(access::open(cluster.name.as_str(), &cluster.source, timing).await?),
         };
         let namespace = cluster.vote_namespace.as_ref().expect("only a voter writes ballots").as_str();
-        let (leases, lease) = (collection(ObjectKind::Lease).in_namespace(namespace), self.lease(ballot));
+        let leases = collection(ObjectKind::Lease).in_namespace(namespace);
+        let lease = self.lease(ballot);
         let generation = api.generation();
         // A ballot that is written to another cluster by mistake would count for that cluster.
         let result = match access::verify_identity(api, &self.source).await {

@@ -60,7 +60,8 @@ pub struct ProbeCounters {
 
 impl ProbeCounters {
     pub fn write_metrics(&self, scrape: &mut Scrape) {
-        let (name, help) = ("signpost_probes_total", "Finished probes by result: good, or the reason of the failure.");
+        let name = "signpost_probes_total";
+        let help = "Finished probes by result: good, or the reason of the failure.";
         scrape.counter(name, help, &[("result", "good")], self.succeeded.load(Relaxed));
         self.failed.write(scrape, name, "result", help);
         let help = "Probes that were delayed by a limit on concurrent probes, by the kind of limit.";
@@ -422,7 +423,8 @@ mod tests {
     #[tokio::test]
     async fn probe_results_become_votes() {
         let RunningProber { commands, mut updates, counters } = start_prober();
-        let (reachable, unreachable) = (probe("192.0.2.2"), probe("2001:db8::1"));
+        let reachable = probe("192.0.2.2");
+        let unreachable = probe("2001:db8::1");
         for probe in [reachable.clone(), unreachable.clone(), probe("127.0.0.1"), probe("169.254.169.254")] {
             commands.send(start(probe)).unwrap();
         }
@@ -509,7 +511,8 @@ mod tests {
         for _ in 0..TARGETS {
             assert_eq!(next(&mut updates).await.state, ProbeState::Up);
         }
-        let (probes, seconds) = (counters.succeeded.load(Relaxed), started.elapsed().as_secs_f64());
+        let probes = counters.succeeded.load(Relaxed);
+        let seconds = started.elapsed().as_secs_f64();
         assert!(probes as f64 <= 60.0 * (seconds + 1.0), "{probes} probes in {seconds} s");
         let mut scrape = Scrape::default();
         counters.write_metrics(&mut scrape);

@@ -63,7 +63,8 @@ impl HistoryEntries {
 
     /// Reports whether other processes have reported the change for all names of `new`, possibly in other groups.
     fn is_reported_by_others(&self, new: &HistoryEntry) -> bool {
-        let (event, reports) = (&new.event, self.reports_of_cause(&new.event));
+        let event = &new.event;
+        let reports = self.reports_of_cause(&new.event);
         let others = || reports.iter().filter(|entry| entry.process != new.process).map(|entry| &entry.event);
         let is_listed = |name| others().any(|other| other.examples.contains(name));
         if event.lists_all_names() && event.examples.iter().all(is_listed) {

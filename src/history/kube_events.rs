@@ -116,7 +116,8 @@ mod tests {
 
     #[test]
     fn a_storm_gets_ten_events_in_each_period() {
-        let (mut writer, start) = (KubeEventWriter::default(), Instant::now());
+        let mut writer = KubeEventWriter::default();
+        let start = Instant::now();
         let admitted = (0..600).filter(|second| writer.admit(start + Duration::from_secs(*second)));
         assert_eq!(Vec::from_iter(admitted), Vec::from_iter((0..10).chain(300..310)));
     }

@@ -19,7 +19,8 @@ const ATTEMPTS: usize = 5;
 
 /// Gives the history and the file `name` the events of both. Blocks.
 pub fn sync_file(history: &History, directory: &Path, name: &str) -> io::Result<()> {
-    let (path, mut stored) = (directory.join(name), Vec::new());
+    let path = directory.join(name);
+    let mut stored = Vec::new();
     match atomic::open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         file => _ = file?.take(4 * MAX_BYTES as u64).read_to_end(&mut stored)?,

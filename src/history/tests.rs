@@ -44,7 +44,8 @@ fn two_instances_store_each_change_once() {
         ("large in parts", "A 1 down 600, A 2 down 400, B 3 down 1000", &[1, 2]),
         ("small after large", "A 1 down 600, B 2 down 600, B 8 down a, A 9 down a", &[1, 9]),
     ] {
-        let (instances, mut stored) = ([History::default(), History::default()], String::new());
+        let instances = [History::default(), History::default()];
+        let mut stored = String::new();
         for report in reports.split(", ") {
             let instance = &instances[usize::from(report.starts_with('B'))];
             instance.record(event(&report[2..]));
@@ -59,7 +60,8 @@ fn two_instances_store_each_change_once() {
 
 #[test]
 fn the_oldest_events_are_removed_for_good() {
-    let (busy, idle) = (History::default(), History::default());
+    let busy = History::default();
+    let idle = History::default();
     let long = |second| TrafficEvent { cause: "x".repeat(500), ..event(&format!("{second} down abcdefghij")) };
     idle.record(long(0));
     (1..=1_000).for_each(|second| busy.record(long(second)));
@@ -71,7 +73,9 @@ fn the_oldest_events_are_removed_for_good() {
 
 #[test]
 fn a_damaged_file_keeps_its_other_lines() {
-    let (directory, old, new) = (tempfile::tempdir().unwrap(), History::default(), History::default());
+    let directory = tempfile::tempdir().unwrap();
+    let old = History::default();
+    let new = History::default();
     old.record(event("1 down a"));
     let damaged = [b"\xff\n", old.merge("").unwrap().as_bytes(), b"{\"proc"].concat();
     fs::write(directory.path().join("h"), damaged).unwrap();

@@ -68,7 +68,8 @@ impl HistoryWriter {
 
     /// Reads and writes all copies. Returns false after a failure.
     async fn sync(&mut self) -> bool {
-        let (config, count) = (self.config.load().config.clone(), self.history.lock().count);
+        let config = self.config.load().config.clone();
+        let count = self.history.lock().count;
         let of_file = self.sync_state_directory(&config).await;
         let problem = self.sync_own_cluster(&config, count).await.and(of_file).err();
         self.history.lock().problem.clone_from(&problem);
@@ -88,7 +89,8 @@ impl HistoryWriter {
     async fn sync_state_directory(&self, config: &Config) -> Result<(), String> {
         let Some(directory) = config.state_directory.clone() else { return Ok(()) };
         let name = HISTORY_FILES[usize::from(config.is_publishing)];
-        let (history, lock) = (self.history.clone(), self.file_lock.clone());
+        let history = self.history.clone();
+        let lock = self.file_lock.clone();
         let sync = move || {
             let _guard = lock.blocking_lock();
             sync_file(&history, &directory, name)

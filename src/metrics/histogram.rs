@@ -42,7 +42,8 @@ impl Histogram {
 
     /// Returns a copy with cumulative buckets.
     pub(super) fn distribution(&self) -> Distribution {
-        let (mut buckets, mut count) = (Vec::with_capacity(BUCKET_COUNT), 0);
+        let mut buckets = Vec::with_capacity(BUCKET_COUNT);
+        let mut count = 0;
         for (n, in_bucket) in self.buckets.iter().enumerate() {
             count += in_bucket.load(Relaxed);
             buckets.push((Duration::from_micros(1 << n), count));

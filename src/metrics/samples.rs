@@ -65,7 +65,8 @@ impl AnswerSamples {
         }
         // A client subnet makes a query external, whatever its source address.
         let view = if outcome.view == ViewClass::External { ViewRule::Fixed(View::External) } else { rule };
-        let (mut octets, length) = ([0; MAX_SAMPLE_OCTETS], answer.len().min(MAX_SAMPLE_OCTETS));
+        let mut octets = [0; MAX_SAMPLE_OCTETS];
+        let length = answer.len().min(MAX_SAMPLE_OCTETS);
         octets[..length].copy_from_slice(&answer[..length]);
         if self.queue.push(AnswerSample { weight, client, view, length, octets }).is_err() {
             self.lost.fetch_add(1, Relaxed);
@@ -160,7 +161,8 @@ mod tests {
     #[test]
     fn regular_patterns_and_changing_rates_cause_no_bias() {
         for rates in [[1_024, 1_024], [48, 2_000]] {
-            let (mut sampler, mut sums) = (AnswerSampler::new(1), [0; 4]);
+            let mut sampler = AnswerSampler::new(1);
+            let mut sums = [0; 4];
             for (second, rate) in (0..1_000).zip(rates.into_iter().cycle()) {
                 for (position, weight) in sample(&mut sampler, second, rate) {
                     sums[position as usize % 4] += weight;

@@ -1,7 +1,8 @@
 use super::*;
 
 fn outcome(rcode: RcodeClass, view: ViewClass, truncated: bool) -> AnswerOutcome {
-    let (has_valid_cookie, is_limited) = (false, false);
+    let has_valid_cookie = false;
+    let is_limited = false;
     AnswerOutcome { rcode, view, truncated, fails_open: truncated, has_valid_cookie, is_limited }
 }
 
@@ -13,7 +14,8 @@ fn assert_line(text: &str, line: &str) {
 #[test]
 fn udp_and_tcp_counters_are_summed() {
     let metrics = Metrics::new();
-    let (mut a, mut b) = (metrics.udp_worker(), metrics.udp_worker());
+    let mut a = metrics.udp_worker();
+    let mut b = metrics.udp_worker();
     a.count_answer(outcome(RcodeClass::NoError, ViewClass::External, false), 0);
     b.count_answer(outcome(RcodeClass::NoError, ViewClass::External, true), 0);
     b.count_answer(outcome(RcodeClass::NxDomain, ViewClass::Internal, false), 0);
@@ -92,7 +94,9 @@ fn open_and_closed_connections_are_counted() {
 
 #[test]
 fn the_metrics_of_clusters_are_read_on_every_scrape() {
-    let (metrics, durations, scrapes) = (Metrics::new(), Arc::<Histogram>::default(), AtomicU64::new(7));
+    let metrics = Metrics::new();
+    let durations = Arc::<Histogram>::default();
+    let scrapes = AtomicU64::new(7);
     metrics.set_cluster_metrics(durations.clone(), move || {
         let mut scrape = Scrape::default();
         scrape.counter("scrapes_total", "Scrapes.", &[], scrapes.fetch_add(1, Relaxed));

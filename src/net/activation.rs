@@ -46,7 +46,8 @@ impl ActivatedSockets {
     }
 
     fn add(&mut self, socket: Socket) -> Result<(), ActivationError> {
-        let (kind, address) = (socket.r#type()?, socket.local_addr()?.as_socket());
+        let kind = socket.r#type()?;
+        let address = socket.local_addr()?.as_socket();
         let listens = kind == Type::DGRAM || kind == Type::STREAM && socket.is_listener()?;
         let address = address.filter(|_| listens).ok_or(ActivationError::Unsupported)?;
         if self.get(kind, address).is_some() {

@@ -218,7 +218,8 @@ impl ConnectionTable {
     /// Updates the table's `crowded` state, which shortens time-outs. It begins above 80 % of the limit and ends below 70
     /// %. With a single threshold, one reconnecting client could toggle the state and wake all connections each time.
     fn update_crowded(&self, state: &ConnectionState) {
-        let (open, was_crowded) = (state.open.len(), self.crowded.load(Relaxed));
+        let open = state.open.len();
+        let was_crowded = self.crowded.load(Relaxed);
         let is_crowded = if was_crowded { open * 10 >= self.limit * 7 } else { open * 10 > self.limit * 8 };
         if is_crowded != was_crowded {
             self.crowded.store(is_crowded, Relaxed);
@@ -403,7 +404,8 @@ mod tests {
     #[test]
     fn the_table_is_crowded_above_80_percent_until_below_70() {
         let table = Connections::new(10, Some(100));
-        let (normal, crowded) = (Duration::from_secs(10), Duration::from_secs(1));
+        let normal = Duration::from_secs(10);
+        let crowded = Duration::from_secs(1);
         let mut permits: Vec<_> = (0..8).map(|_| table.admit(key(0)).unwrap()).collect();
         assert_eq!(permits[0].timeout(normal, crowded), normal);
         permits.push(table.admit(key(0)).unwrap());

@@ -81,7 +81,8 @@ impl AnswerHandler {
                         let length = usize::from(length);
                         counters.count_answer(outcome, responder.zone_label(index));
                         if let Some(weight) = traffic.select() {
-                            let (client, answer) = (*responder.client_address(index), &batch.buffer(index)[..length]);
+                            let client = *responder.client_address(index);
+                            let answer = &batch.buffer(index)[..length];
                             counters.answer_samples().add(weight, client, policy.view, outcome, answer);
                         }
                         if is_logged

@@ -167,7 +167,8 @@ impl Session {
 
     /// Returns the response to a query of at most [`MAX_QUERY`] octets.
     fn answer(&self, query: &[u8]) -> Result<Vec<u8>, CloseReason> {
-        let (service, start) = (&*self.service, Instant::now());
+        let service = &*self.service;
+        let start = Instant::now();
         let response = service.responders.with_responder(|pooled| {
             pooled.responder.set_time(unix_time());
             match pooled.answer(service, self.peer, self.cluster.as_ref(), query) {

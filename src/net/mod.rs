@@ -160,7 +160,9 @@ fn bind_once(
 ) -> Result<BoundListener, BindError> {
     let failed = |address, transport| move |source| BindError { address, transport, key: key.to_owned(), source };
     let [datagram, stream] = [Type::DGRAM, Type::STREAM].map(|kind| activated.get(kind, listener.address));
-    let (address, workers, buffer) = (listener.address, limits.udp_workers, limits.udp_receive_buffer);
+    let address = listener.address;
+    let workers = limits.udp_workers;
+    let buffer = limits.udp_receive_buffer;
     let udp = match (listener.protocol(), datagram) {
         (Protocol::Plain, Some(socket)) => udp::share(socket, address, workers, buffer).map(|udp| (address, udp)),
         (Protocol::Plain, None) => udp::bind(address, workers, buffer),
@@ -230,7 +232,9 @@ impl BoundListener {
     /// started, [`RunningListener::next_exit`] returns its [`TaskExit`] immediately.
     pub fn serve(self, resources: &Resources, connections: Connections, stop: CancellationToken) -> RunningListener {
         let BoundListener { listener, udp, acceptor, is_activated, timing, certificates } = self;
-        let (address, protocol, workers) = (listener.address, listener.protocol(), udp.len());
+        let address = listener.address;
+        let protocol = listener.protocol();
+        let workers = udp.len();
         let mut tasks = JoinSet::new();
         // Queries in the sockets of systemd wait for the next process. The workers therefore answer until the last
         // connection has ended.

@@ -87,7 +87,8 @@ impl DatagramProxies {
             let Some(datagram) = batch.datagram(index) else { continue };
             // Other datagrams are dropped and counted later, like those of listeners without proxies.
             let Ok(peer) = datagram.admit() else { continue };
-            let (source, length) = (datagram.source, datagram.length);
+            let source = datagram.source;
+            let length = datagram.length;
             match self.proxies.read_datagram(peer, &datagram.buffer[..length]) {
                 Ok(None) => {}
                 Ok(Some(header)) => {

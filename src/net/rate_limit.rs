@@ -176,7 +176,9 @@ impl RateLimiter {
             return action;
         }
         let network = hash_network(responder.client_address(index), self.seed);
-        let (now, cost, capacity) = (self.now, self.rate.interval * self.sampling, self.rate.capacity);
+        let now = self.now;
+        let cost = self.rate.interval * self.sampling;
+        let capacity = self.rate.capacity;
         let bucket = self.bucket(network, counters);
         let used = used(bucket.full_at.load(Relaxed), now, self.horizon);
         if used + cost <= capacity {
@@ -207,7 +209,8 @@ impl RateLimiter {
     ) -> ResponseAction {
         let action = ResponseAction::Send { length, outcome };
         let Some(limit) = table.response_limit() else { return action };
-        let (now, interval) = (self.now, self.rate.interval);
+        let now = self.now;
+        let interval = self.rate.interval;
         match table.limit_exemption(responder.client_address(index)) {
             Some(LimitExemption::Client) => return action,
             Some(LimitExemption::Network) => {
@@ -255,7 +258,8 @@ impl RateLimiter {
     /// Returns the token bucket of `key`. If the key has no bucket yet, it takes over the least used one in its cache line.
     #[inline(always)]
     fn bucket(&self, key: u64, counters: &mut UdpCounters) -> &Bucket {
-        let (line, tag) = (&self.lines[key as usize % LINES], (key >> 32) as u32);
+        let line = &self.lines[key as usize % LINES];
+        let tag = (key >> 32) as u32;
         match line.0.iter().find(|bucket| bucket.tag.load(Relaxed) == tag) {
             Some(bucket) => bucket,
             None => self.replace_fullest(line, tag, counters),

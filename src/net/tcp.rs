@@ -217,7 +217,9 @@ fn open_connection(
     stop: &CancellationToken,
 ) {
     let Some(permit) = service.admit(peer.ip()) else { return };
-    let (counter, service, stop) = (CloseCounter::open(service), Arc::clone(service), stop.clone());
+    let counter = CloseCounter::open(service);
+    let service = Arc::clone(service);
+    let stop = stop.clone();
     // The tasks are separate, because a task has the size of its largest state, and TLS needs much more memory.
     if service.tls.is_none() {
         tasks.spawn(async move {

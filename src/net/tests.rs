@@ -295,7 +295,9 @@ async fn the_stop_ends_idle_workers_and_connections() {
 async fn first_and_partly_received_queries_are_answered_before_a_restart() {
     let server = start_activated(NO_TIMEOUT);
     let connect = || async { TcpStream::connect(server.address).await.unwrap() };
-    let (mut new, mut partial, mut idle) = (connect().await, connect().await, connect().await);
+    let mut new = connect().await;
+    let mut partial = connect().await;
+    let mut idle = connect().await;
     let second = frame(&query(2));
     partial.write_all(&[&frame(&query(1)), &second[..5]].concat()).await.unwrap();
     assert_answers(&read_answer(&mut partial).await, 1);

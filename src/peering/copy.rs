@@ -85,7 +85,8 @@ impl CopyState {
 
     /// Stores the new lines of objects; `None` deletes one. Returns the lines that tell readers of the differences.
     fn store(&mut self, lines: Vec<(ObjectKind, ObjectKey, Option<Bytes>)>) -> Vec<(ObjectKind, Bytes)> {
-        let (mut changed, mut deleted) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut deleted = Vec::new();
         for (kind, key, line) in lines {
             let stored = &mut self.lines[kind as usize];
             if let Some(line) = line {
@@ -124,7 +125,8 @@ impl CopyWriter {
         match update {
             Update::Apply(object @ Object::Ballot(ballot)) => {
                 if let (Ok(served), true) = (&self.copy.lock().served, is_valid_key(&object.key())) {
-                    let (instance, annotations) = (ballot.instance.to_string(), ballot_annotations(ballot, cluster));
+                    let instance = ballot.instance.to_string();
+                    let annotations = ballot_annotations(ballot, cluster);
                     let _ = served.ballots.send(Arc::new(WrittenBallot { instance, annotations }));
                 }
             }
@@ -169,7 +171,8 @@ impl CopyWriter {
     ) {
         let is_synced = control.index().is_synced(own);
         let lines = if is_synced { self.encode_changes(control, own) } else { Vec::new() };
-        let (facts, newest) = (cluster_facts(control, own, status), *status.progress());
+        let facts = cluster_facts(control, own, status);
+        let newest = *status.progress();
         let version = |kind: ObjectKind| (kind.label().to_owned(), newest[kind as usize].newest_version);
         let state = &mut *self.copy.lock();
         let mut changes = state.store(lines);

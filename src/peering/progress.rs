@@ -33,7 +33,8 @@ impl SourceProgress {
         if status.is_unreadable() || status.now() - status.last_contact().ok_or(NOT_LISTED)? > MAX_CONTACT_AGE {
             return Err(NO_CONTACT);
         }
-        let (progress, versions) = (*status.progress(), status.sync_point().resource_versions);
+        let progress = *status.progress();
+        let versions = status.sync_point().resource_versions;
         let read = |kind: ObjectKind| {
             let own = progress[kind as usize];
             let state = match (own.lists, own.error) {

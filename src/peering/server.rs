@@ -123,7 +123,8 @@ impl PeerServer {
         }
         let state = self.lock();
         for (cluster, permits) in &state.streams {
-            let (help, open) = ("Streams to the instances of a peer.", MAX_STREAMS - permits.available_permits());
+            let help = "Streams to the instances of a peer.";
+            let open = MAX_STREAMS - permits.available_permits();
             scrape.gauge("signpost_peer_streams", help, &[("cluster", cluster.as_str())], open);
         }
         for reason in PeerRefusal::VARIANTS {
@@ -164,7 +165,8 @@ impl PeerServer {
         socket2::SockRef::from(&socket).set_tcp_user_timeout(Some(2 * SEND_TIMEOUT)).ok()?;
         let config = self.config.load().config.clone();
         let peering = config.peering.as_ref()?;
-        let (keys, own) = (PinnedKeys::new(peering.readers.keys().cloned().collect()), &peering.identity);
+        let keys = PinnedKeys::new(peering.readers.keys().cloned().collect());
+        let own = &peering.identity;
         let (error, socket) = match keys.acceptor(&own.key).accept(socket).into_fallible().await {
             Ok(socket) => {
                 let (key, cluster) = peering.readers.get_key_value(keys.presented()?)?;
@@ -257,7 +259,8 @@ impl PeerServer {
 
     /// Starts a stream as soon as the copy is at least as new as `versions`.
     async fn subscribe(&self, versions: &KindVersions) -> Result<Subscription, &'static str> {
-        let (at_request, start) = (self.copy.progress()?, Instant::now());
+        let at_request = self.copy.progress()?;
+        let start = Instant::now();
         while self.copy.progress()?.is_behind(versions, &at_request) {
             if start.elapsed() > MAX_CATCH_UP {
                 return Err("this replica has older data than the reader, and is still listing its cluster");
@@ -324,7 +327,8 @@ impl PeerServer {
             return;
         }
         *logged_at = Some(Instant::now());
-        let (address, reason) = (address.map(tracing::field::display), <&str>::from(refusal));
+        let address = address.map(tracing::field::display);
+        let reason = <&str>::from(refusal);
         match refusal {
             PeerRefusal::Handshake => debug!(address, reason, error, "peer not served"),
             PeerRefusal::Unavailable => info!(address, reason, error, "peer not served"),

@@ -37,14 +37,16 @@ pub struct Knowledge {
 
 impl Knowledge {
     pub fn new(state: &Inspector<'_>) -> Knowledge {
-        let (control, config) = (state.control, state.control.config());
+        let control = state.control;
+        let config = state.control.config();
         let mut knowledge = Knowledge {
             pauses: Vec::new(),
             unsynced: Vec::new(),
             complete_until: Some(state.now),
             gaps: DataGaps::default(),
         };
-        let (mut clusters, mut lost) = (0_usize, 0);
+        let mut clusters = 0_usize;
+        let mut lost = 0;
         for (id, cluster) in config.clusters_with_ids().filter(|(_, cluster)| cluster.export != ExportRule::Nothing) {
             let tracked = control.cluster(id);
             let knows_drains = tracked.has_listed_directives || !ObjectKind::Directive.is_read_from(cluster);
@@ -106,7 +108,8 @@ impl CatchUp {
             Some(OtherWrite::BeforeStart) => Moment::default(),
             Some(OtherWrite::Before(time)) => Moment(state.now.0.saturating_sub(time.elapsed())),
         };
-        let (control, mut outdated) = (state.control, Vec::new());
+        let control = state.control;
+        let mut outdated = Vec::new();
         for (id, cluster) in control.config().clusters_with_ids() {
             if cluster.export == ExportRule::Nothing || cluster.weight == 0 || !cluster.source.is_api_server() {
                 continue;

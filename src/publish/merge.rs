@@ -59,7 +59,8 @@ pub fn merge(
         };
         ranked.extend((!part.addresses.is_empty()).then_some(((part.step, place), name, part)));
     }
-    let (active, mut parts) = (ranked.iter().map(|(rank, _, part)| (*rank, part.group)).min(), ClusterParts::new());
+    let active = ranked.iter().map(|(rank, _, part)| (*rank, part.group)).min();
+    let mut parts = ClusterParts::new();
     if ranked.iter().all(|(_, name, _)| is_outdated(name) && !stored.contains_key(*name)) {
         return parts;
     }
@@ -151,7 +152,8 @@ mod tests {
             ("b1,unready o2,unready", "b1 o2", "b1"),
             ("b1 o2,named", "b1 o4,named", "b1 o4,named"),
         ] {
-            let (known, place) = (clusters(own), |own: &KnownCluster| (own.part.step, own.part.group));
+            let known = clusters(own);
+            let place = |own: &KnownCluster| (own.part.step, own.part.group);
             let selected = parts(known.iter().filter(|(_, own)| Some(place(own)) == known.values().map(place).min()));
             let merged = |stored: &ClusterParts| merge(&known, &selected, stored, |name| name == "o");
             let expected = parts(&clusters(expected));

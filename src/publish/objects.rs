@@ -132,7 +132,8 @@ impl StoredObject {
         });
         let name = text(&metadata["name"]);
         let name = name.strip_suffix(WILDCARD_SUFFIX).map_or(name.clone(), |parent| format!("*.{parent}"));
-        let (uid, resource_version) = (text(&metadata["uid"]), text(&metadata["resourceVersion"]));
+        let uid = text(&metadata["uid"]);
+        let resource_version = text(&metadata["resourceVersion"]);
         let observed = object["status"]["observedGeneration"].as_u64();
         let unobserved_generation = metadata["generation"].as_u64().filter(|generation| Some(*generation) != observed);
         Ok((
@@ -241,7 +242,8 @@ impl ReflectorStore for ObjectStore {
     }
 
     async fn replace(&self, list: Objects, _: &[String], _: bool) {
-        let (mut objects, empty) = (self.objects(), Objects::new());
+        let mut objects = self.objects();
+        let empty = Objects::new();
         let before = objects.as_ref().unwrap_or(&empty);
         let all = BTreeSet::from_iter(before.keys().chain(list.keys()).cloned());
         all.iter().for_each(|name| self.observe(before.get(name), list.get(name)));
@@ -268,7 +270,8 @@ impl ReflectorStore for ObjectStore {
 
     fn report_error(&self, error: &ApiError, is_repeated: bool) {
         self.is_starting.store(false, Relaxed);
-        let (reason, error) = (error.reason(), describe_error(error));
+        let reason = error.reason();
+        let error = describe_error(error);
         if !is_repeated && reason != ErrorReason::Gone {
             warn!(reason = reason.label(), error, "cannot list or watch the DNSEndpoints, retrying");
         }

@@ -82,7 +82,10 @@ pub fn desired(
     }
     let has_part =
         |name: &&Label| [&own.selected, &stored.clusters].iter().any(|parts| parts.contains_key(name.as_str()));
-    let (mut clusters, mut failing, mut ttl, mut hold) = (own.selected.clone(), own.failing, own.ttl, None);
+    let mut clusters = own.selected.clone();
+    let mut failing = own.failing;
+    let mut ttl = own.ttl;
+    let mut hold = None;
     if let Some(cluster) = knowledge.unsynced.iter().find(has_part) {
         let is_outdated = |name: &str| knowledge.unsynced.iter().any(|cluster| cluster.as_str() == name);
         clusters = merge::merge(&own.clusters, &own.selected, &stored.clusters, is_outdated);
@@ -198,9 +201,11 @@ impl OwnData {
     /// dead load balancer would therefore return. So an address that the object lists as failing (`stored`) stays
     /// so until it is found up.
     fn read_probes(&mut self, state: &Inspector<'_>, key: &FederatedKey, stored: &BTreeSet<String>) -> Vec<IpAddr> {
-        let (control, mut down) = (state.control, Vec::new());
+        let control = state.control;
+        let mut down = Vec::new();
         for (address, probed) in control.probed_addresses(key) {
-            let (text, is_up) = (address.to_string(), probed.health() == Health::Up);
+            let text = address.to_string();
+            let is_up = probed.health() == Health::Up;
             let is_unconfirmed = stored.contains(&text) && is_up && probed.tally.up == 0 && probed.vote != Vote::Up;
             let is_forced = |(id, _)| control.directives().service_effect(id, key).forced_up;
             let addresses = probed.probes.iter().map(|probe| probe.address);

@@ -56,7 +56,8 @@ pub async fn run(
         .await
         .map_err(|error| error.to_string())?;
     let source = Arc::new(SourceStatus::new(std::time::Instant::now()));
-    let (connection, status) = (source.observe(api), Arc::<Mutex<Status>>::default());
+    let connection = source.observe(api);
+    let status = Arc::<Mutex<Status>>::default();
     let scraped = (status.clone(), source.clone());
     inputs.server.metrics.add_source(move |scrape| lock(&scraped.0).write_metrics(&scraped.1, scrape));
     let store = ObjectStore::new(&identity);
@@ -76,7 +77,8 @@ pub async fn run(
     // An instance that must not write leaves the Lease to another one.
     let elect = async {
         while stop.run_until_cancelled(eligibility.wait_for(|is_eligible| *is_eligible)).await.is_some() {
-            let (namespace, resign) = (settings.namespace.as_str(), stop.child_token());
+            let namespace = settings.namespace.as_str();
+            let resign = stop.child_token();
             let gaps = Some(writer.gaps.subscribe());
             let candidate =
                 Candidate { client: client.kube.clone(), namespace, lease: LEASE, identity: &identity, gaps };
@@ -187,7 +189,8 @@ impl Writer<'_> {
         // Names that are compared one batch at a time, so that a changed verdict does not wait for all of them.
         let mut backlog = BTreeSet::new();
         loop {
-            let (mut changed, mut names) = (ChangedServices::default(), BTreeSet::new());
+            let mut changed = ChangedServices::default();
+            let mut names = BTreeSet::new();
             tokio::select! {
                 services = self.inputs.changes.take() => changed = services,
                 objects = self.store.changed.take() => backlog.extend(objects),
@@ -241,10 +244,13 @@ impl Writer<'_> {
         let with_objects =
             |objects: &Objects| Vec::from_iter(names.into_iter().map(|name| (objects.get(&name).cloned(), name)));
         let stored = self.store.objects().as_ref().map(with_objects).map_err(|error| format!("DNSEndpoints: {error}"));
-        let (problem, reader) = (stored.as_ref().err().cloned(), self.inputs.reader.clone());
-        let (catch_up, other_write) = (self.catch_up.clone(), *self.store.other_write());
+        let problem = stored.as_ref().err().cloned();
+        let reader = self.inputs.reader.clone();
+        let catch_up = self.catch_up.clone();
+        let other_write = *self.store.other_write();
         let inspected = self.inputs.server.reports.inspector.inspect(move |state| {
-            let (mut knowledge, empty) = (Knowledge::new(state), Content::default());
+            let mut knowledge = Knowledge::new(state);
+            let empty = Content::default();
             knowledge.unsynced.extend(lock(&catch_up).outdated_clusters(state, other_write));
             knowledge.complete_until = knowledge.complete_until.filter(|_| knowledge.unsynced.is_empty());
             let compare = |(stored, name): (Option<Arc<StoredObject>>, String)| {
@@ -347,10 +353,8 @@ impl Writer<'_> {
     async fn send(&self, comparison: Comparison, before: Option<&Wait>) -> Result<Option<Wait>, ApiError> {
         let Comparison { name, stored, desired, now, complete_until } = comparison;
         let namespace = &self.settings.namespace;
-        let (collection, is_foreign) = (
-            DNS_ENDPOINTS.in_namespace(namespace.as_str()),
-            stored.as_ref().is_some_and(|stored| stored.content.is_none()),
-        );
+        let collection = DNS_ENDPOINTS.in_namespace(namespace.as_str());
+        let is_foreign = stored.as_ref().is_some_and(|stored| stored.content.is_none());
         match (desired, stored) {
             (Desired::Held(hold), _) => return Ok(Some(Wait::Held(hold))),
             (Desired::Present { .. }, _) if is_foreign => return Ok(Some(Wait::Held(Hold::Foreign))),

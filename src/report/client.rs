@@ -92,7 +92,8 @@ impl TableClient {
         seed: u64,
     ) -> Result<TableClient, ExplainError> {
         let client = client(&config, &request, internal_view(&config, &request)?);
-        let (responder, buffer) = (Responder::new(seed), vec![0; wire::MAX_TCP_MESSAGE]);
+        let responder = Responder::new(seed);
+        let buffer = vec![0; wire::MAX_TCP_MESSAGE];
         let name = |name| find_cluster(&config, name).map(|id| config.cluster(id).name.clone());
         let failed = request.failed_clusters().map(name).collect::<Result<_, _>>()?;
         Ok(TableClient { config, client, request, failed, reader, responder, buffer })
@@ -107,7 +108,8 @@ impl TableClient {
     pub fn query<T>(&mut self, inspect: impl FnOnce(TableQuery<'_>) -> T) -> Result<(Message, T), ExplainError> {
         let octets = encode_query(&self.request)?;
         let TableClient { failed, reader, client, responder, buffer, .. } = self;
-        let (mut question, mut header) = (wire::Question::new(), wire::RequestHeader::default());
+        let mut question = wire::Question::new();
+        let mut header = wire::RequestHeader::default();
         let is_query = wire::parse(&octets, &mut question, &mut header);
         let subnet = is_query.ok().and_then(|()| header.edns?.subnet?.address());
         let (reply, result) = reader.with_failed(failed, |table| {

@@ -138,7 +138,8 @@ impl fmt::Display for DirectiveStatus {
 
 impl ClusterDirectives {
     pub fn new(state: &Inspector<'_>, request: &DirectivesRequest) -> ClusterDirectives {
-        let (config, now) = (state.control.config(), state.now);
+        let config = state.control.config();
+        let now = state.now;
         let clusters = strings(config.cluster_names());
         let uids = config.clusters.iter().zip(&state.sources);
         let uids = uids.filter_map(|(cluster, source)| Some((cluster.name.to_string(), source.cluster_uid()?)));
@@ -172,7 +173,8 @@ impl ClusterDirectives {
 
 /// Returns the voters that may not have applied the directives of `cluster`. With `weight: 0`, a dead one is excused.
 fn lagging_voters(state: &Inspector<'_>, cluster: ClusterId) -> Vec<String> {
-    let (config, digest) = (state.control.config(), state.control.directives().digest(cluster));
+    let config = state.control.config();
+    let digest = state.control.directives().digest(cluster);
     let Some(health) = state.control.health().filter(|_| config.has_peers()) else { return Vec::new() };
     let has_weight = |name| config.find_cluster(name).is_some_and(|(_, voter)| voter.weight > 0);
     let voters = health.voters();
@@ -182,7 +184,8 @@ fn lagging_voters(state: &Inspector<'_>, cluster: ClusterId) -> Vec<String> {
 }
 
 fn service_target(state: &Inspector<'_>, cluster: ClusterId, key: &FederatedKey) -> ServiceTarget {
-    let (config, directives) = (state.control.config(), state.control.directives());
+    let config = state.control.config();
+    let directives = state.control.directives();
     let mut target = ServiceTarget::default();
     if let Some(service) = state.control.index().service(key) {
         let is_affected = |backend: &&ClusterBackend| match key {
@@ -218,7 +221,8 @@ fn is_behind_host(state: &Inspector<'_>, cluster: ClusterId, key: &ServiceKey) -
 /// Returns names to suggest for the unknown service `key`: the exported services in the same namespace. If there are none,
 /// returns the namespaces that have exported services.
 fn other_services(state: &Inspector<'_>, key: &ServiceKey) -> Vec<String> {
-    let (mut names, mut namespaces) = (BTreeSet::new(), BTreeSet::new());
+    let mut names = BTreeSet::new();
+    let mut namespaces = BTreeSet::new();
     state.control.index().all_services().for_each(|service| {
         if let Some(other) =
             service.key.as_service().filter(|_| service.backends.iter().any(ClusterBackend::is_exported_anywhere))

@@ -67,7 +67,8 @@ pub async fn stream(
     request: DumpRequest,
 ) -> Result<impl Stream<Item = Result<String, Infallible>> + use<>, DumpError> {
     let permit = sources.dump_permit.clone().try_acquire_owned().map_err(|_| DumpError::Busy)?;
-    let (active, reader) = (sources.config.load_full(), sources.reader.clone());
+    let active = sources.config.load_full();
+    let reader = sources.reader.clone();
     // The permit moves with the export, so that it also stays with a computation whose client has gone.
     let (begun, permit) = compute(move || (Dump::begin(&active.config, reader, &active.zones, &request), permit)).await;
     let (dump, head) = begun?;
@@ -277,7 +278,10 @@ impl Dump {
         owner: &str,
         types: impl IntoIterator<Item = &'static str>,
     ) -> Option<BTreeSet<String>> {
-        let (mut hosts, mut has_name, mut has_alias, before) = (BTreeSet::new(), false, false, out.len());
+        let mut hosts = BTreeSet::new();
+        let mut has_name = false;
+        let mut has_alias = false;
+        let before = out.len();
         let static_types = self.static_types.get(owner).cloned();
         for rtype in types {
             let is_static =

@@ -149,8 +149,9 @@ pub struct AnswerText {
 
 /// Explains an answer of the running server.
 pub async fn explain(sources: &ReportSources, request: ExplainRequest) -> Result<Explanation, ExplainError> {
-    let (config, reader, locate) =
-        (sources.config.load().config.clone(), sources.reader.clone(), sources.locate.clone());
+    let config = sources.config.load().config.clone();
+    let reader = sources.reader.clone();
+    let locate = sources.locate.clone();
     let compute = move || TableAnswer::new(config, reader, request, random_seed()?, &locate);
     let answer = Arc::new(signpost_admin::compute(compute).await?);
     let for_driver = answer.clone();
@@ -212,7 +213,8 @@ impl TableAnswer {
         let mut location = (view == View::External).then(|| {
             let address = subnet.unwrap_or(client.address).to_canonical();
             let address_source = if subnet.is_some() { "client subnet" } else { "client address" }.to_owned();
-            let (matched, scope) = (locate(&config, address), subnet.map(|_| scope));
+            let matched = locate(&config, address);
+            let scope = subnet.map(|_| scope);
             ClientLocation { address_source, address, matched, assumed_cluster: None, is_equidistant, scope }
         });
         let matched = location.as_ref().and_then(|location| location.matched.as_ref());
@@ -241,7 +243,8 @@ impl TableAnswer {
             }
             (ViewRule::BySource, View::External) => format!("{} is in no cluster's clientCidrs", client.address),
         };
-        let (view, answer) = (describe_view(ViewRule::Fixed(view), &config), AnswerText::new(&message));
+        let view = describe_view(ViewRule::Fixed(view), &config);
+        let answer = AnswerText::new(&message);
         let basics =
             Explanation { question: request, view, view_reason, location, zone, answer, ..Explanation::default() };
         Ok(TableAnswer { config, basics, message, service, origin, short_name: None })
@@ -258,8 +261,10 @@ impl TableAnswer {
             Schema::Hosts => Some(self.service.as_ref()?.key.clone()),
             Schema::Static => None,
         });
-        let (schema, is_unanswered) = (zone.map(|zone| zone.schema), self.message.answers.is_empty());
-        let (mut known, mut details) = (None, ServiceDetails::default());
+        let schema = zone.map(|zone| zone.schema);
+        let is_unanswered = self.message.answers.is_empty();
+        let mut known = None;
+        let mut details = ServiceDetails::default();
         if let Some((state, key)) = state.zip(key.as_ref()) {
             let in_view = |service| state.control.backends_in_view(service, explanation.location.is_none());
             let backends = state.control.index().service(key).map(in_view).unwrap_or_default();
@@ -276,7 +281,8 @@ impl TableAnswer {
             explanation.unexported = unexported.filter(|backend| !is_candidate(&backend.cluster)).collect();
             explanation.omissions = omissions(state, key, &notes);
             details = ServiceDetails::new(state, key, &backends, is_candidate);
-            let (config, waits) = (state.control.config(), state.control.waits());
+            let config = state.control.config();
+            let waits = state.control.waits();
             let wait = |own: &ClusterBackend| {
                 Some((own.cluster, waits.remaining(&config.cluster(own.cluster).name, key, state.now)?))
             };
@@ -365,7 +371,8 @@ impl AnswerText {
 /// Returns the source of the round-trip times from `cluster`, and the milliseconds by cluster name. If the times do not
 /// decide the order, returns the reason and no milliseconds. Returns `None` if nothing was measured.
 fn measured_times(control: &Control, cluster: &Label) -> Option<(String, BTreeMap<String, f64>)> {
-    let (config, times) = (control.config(), control.latency().between_clusters());
+    let config = control.config();
+    let times = control.latency().between_clusters();
     let (id, _) = config.find_cluster(cluster)?;
     times.from(id).next()?;
     let named = times.from(id).map(|(to, time)| (config.cluster(to).name.to_string(), time.milliseconds()));

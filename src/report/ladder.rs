@@ -33,7 +33,8 @@ impl DrainImpact {
         let keys = client.inspect(move |state| drained_keys(state, &request)).await.unwrap_or_default();
         let mut impact = DrainImpact::default();
         for keys in keys.chunks(SERVICES_PER_REQUEST) {
-            let (keys, cluster) = (keys.to_vec(), cluster.clone());
+            let keys = keys.to_vec();
+            let cluster = cluster.clone();
             let found = client.inspect(move |state| {
                 // Each selector stands for the clients that only it matches.
                 let count = state.control.config().client_selectors().len();
@@ -56,7 +57,8 @@ impl DrainImpact {
 /// Returns the services and host names to which a drain applies.
 fn drained_keys(state: &Inspector<'_>, request: &DirectivesRequest) -> Vec<FederatedKey> {
     let Some(service) = &request.service else { return service_keys(state, ServiceScope::Exported) };
-    let (config, index) = (state.control.config(), state.control.index());
+    let config = state.control.config();
+    let index = state.control.index();
     let cluster = config.clusters_with_ids().find(|(_, cluster)| cluster.name.as_str() == request.cluster);
     let Some(((id, _), key)) = cluster.zip(service.parse::<FederatedKey>().ok()) else { return Vec::new() };
     let hosts = key.as_service().into_iter().flat_map(|key| index.hosts_of_service(id, key)).map(FederatedKey::Host);
@@ -85,7 +87,8 @@ fn works_only_in(service: &ServiceExplanation, cluster: &str) -> bool {
 /// Returns a service or host name in each zone that has it, as an external client gets it that `selectors` match. In a zone
 /// that is only for clients inside clusters, the client is in one of them.
 pub(super) fn explain_key(state: &Inspector<'_>, key: &FederatedKey, selectors: Selectors) -> Vec<ServiceExplanation> {
-    let (publisher, anywhere) = (state.control.publisher(), IpAddr::from(Ipv4Addr::UNSPECIFIED));
+    let publisher = state.control.publisher();
+    let anywhere = IpAddr::from(Ipv4Addr::UNSPECIFIED);
     publisher.reader().with(|table| {
         let context = |view| table.client_context(view, || ClientAddress::new(&anywhere, false)).matched_by(selectors);
         let explain = |name: Name| {

@@ -134,7 +134,8 @@ pub(super) fn claim_problems(state: &Inspector<'_>) -> Vec<Option<String>> {
 /// counts only for the first.
 pub(super) fn unserved_hosts(state: &Inspector<'_>) -> Vec<(ClusterId, String)> {
     let notes = state.control.notes().select(|category| category == Category::OutsideZones);
-    let (mut clusters, mut previous) = (BTreeMap::<ClusterId, Vec<&HostName>>::new(), None);
+    let mut clusters = BTreeMap::<ClusterId, Vec<&HostName>>::new();
+    let mut previous = None;
     for (host, cluster) in notes.filter_map(|(key, note)| key.as_host().zip(note.cluster)) {
         if previous.replace(host) != Some(host) {
             clusters.entry(cluster).or_default().push(host);
@@ -179,7 +180,8 @@ pub(super) fn zone_advice(config: &Config, host: &HostName) -> String {
 pub(super) fn unknown_routes(state: &Inspector<'_>) -> Vec<String> {
     let mut sentences = Vec::new();
     for (id, cluster) in state.control.config().clusters_with_ids() {
-        let (name, source) = (&cluster.name, state.source(id));
+        let name = &cluster.name;
+        let source = state.source(id);
         let missing = source.missing_kinds(cluster).into_iter();
         let missing = missing.filter(|reason| reason.category() == Category::RoutesUnknown);
         sentences.extend(missing.map(|reason| format!("{name}: {reason}")));

@@ -74,7 +74,9 @@ mod tests {
     #[test]
     fn warnings_are_rare_and_the_problem_ends() {
         let metrics = Metrics::new();
-        let (mut counters, reports, start) = (metrics.udp_worker(), LimitReports::new(metrics), Instant::now());
+        let mut counters = metrics.udp_worker();
+        let reports = LimitReports::new(metrics);
+        let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
         assert_eq!(reports.problem(at(0)), None);
         for (second, logged) in [(1, (at(1), 1)), (60, (at(1), 1)), (61, (at(61), 3))] {

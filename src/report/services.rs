@@ -277,7 +277,8 @@ fn contains(key: &FederatedKey, part: &str) -> bool {
 
 /// Returns the sorted keys of the services and host names.
 pub(super) fn service_keys(state: &Inspector<'_>, scope: ServiceScope) -> Vec<FederatedKey> {
-    let (config, index) = (state.control.config(), state.control.index());
+    let config = state.control.config();
+    let index = state.control.index();
     let mut keys = index.keys();
     if !lists_services(config) {
         keys.retain(|key| key.as_host().is_some());
@@ -333,7 +334,8 @@ fn summarize(state: &Inspector<'_>, key: &FederatedKey, service: Option<&Federat
     };
     // Ignored claims and Services that are not in the index have entries of their own.
     let without_backend = |note: &Note| {
-        let (cluster, category) = (note.cluster?, note.category());
+        let cluster = note.cluster?;
+        let category = note.category();
         let backend_state = match category {
             Category::NotExported if !backends.iter().any(|backend| backend.cluster == cluster) => {
                 ServiceState::NotExported
@@ -342,7 +344,9 @@ fn summarize(state: &Inspector<'_>, key: &FederatedKey, service: Option<&Federat
             _ if category.is_claim_problem() && !matches!(note.reason, Reason::ProbePort(_)) => ServiceState::Rejected,
             _ => return None,
         };
-        let (cluster, reason, exposure) = (state.cluster_name(cluster), Some(note.to_string()), "clusterOnly".into());
+        let cluster = state.cluster_name(cluster);
+        let reason = Some(note.to_string());
+        let exposure = "clusterOnly".into();
         Some(BackendSummary { cluster, state: backend_state, reason, exposure, ..BackendSummary::default() })
     };
     let clusters: Vec<_> = backends.iter().map(summary).chain(notes.iter().filter_map(without_backend)).collect();
@@ -380,7 +384,9 @@ fn summarize_backend(
     backend: &ClusterBackend,
     notes: &[Note],
 ) -> BackendSummary {
-    let (config, loads, now) = (state.control.config(), state.control.loads(), state.now);
+    let config = state.control.config();
+    let loads = state.control.loads();
+    let now = state.now;
     let cluster = config.cluster(backend.cluster);
     let whole = LoadSubject::Cluster(backend.cluster);
     let directives = state.control.directives();

@@ -154,7 +154,8 @@ pub struct HealthSummary {
 impl ServerStatus {
     /// Builds the status from `state`. The caller fills in `not_ready` and `federation`, which `state` does not have.
     pub fn new(state: &Inspector<'_>) -> ServerStatus {
-        let (config, now) = (state.control.config(), state.now);
+        let config = state.control.config();
+        let now = state.now;
         let voters = state.control.health().map(HealthMonitor::voters).unwrap_or_default();
         let zone =
             |zone: &ZoneConfig| ZoneStatus { name: zone.name.to_string(), schema: schema_word(zone.schema).to_owned() };

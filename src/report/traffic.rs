@@ -67,10 +67,12 @@ impl TrafficCounts {
 
 /// Counts the sampled answers and exports their metric. Never returns.
 pub async fn count_answers(sources: Arc<ReportSources>, metrics: Arc<Metrics>) {
-    let (scraped, reader) = (sources.clone(), sources.reader.clone());
+    let scraped = sources.clone();
+    let reader = sources.reader.clone();
     metrics.add_source(move |scrape| write_metrics(&scraped, scrape));
     loop {
-        let (now, mut pause) = (Timestamp::now().as_second(), IDLE_INTERVAL);
+        let now = Timestamp::now().as_second();
+        let mut pause = IDLE_INTERVAL;
         lock(&sources.traffic).expire(now);
         for sample in metrics.answer_samples.drain() {
             if let Some(cluster) = reader.with(|table| first_cluster(table, &sample)) {

@@ -258,7 +258,8 @@ async fn request_token(cluster: &Cluster, account: &str, duration: Duration) -> 
     if duration < Duration::from_secs(600) {
         return Err("--duration: Kubernetes issues no token for less than 10m".to_owned());
     }
-    let (spec, path) = (json!({"expirationSeconds": duration.as_secs()}), format!("serviceaccounts/{account}/token"));
+    let spec = json!({"expirationSeconds": duration.as_secs()});
+    let path = format!("serviceaccounts/{account}/token");
     let request = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec});
     let created =
         cluster.api.create(Collection::new("v1", "TokenRequest", &path).in_namespace(NAMESPACE), &request).await;

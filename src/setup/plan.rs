@@ -129,7 +129,8 @@ impl Plan {
 
     /// Adds a new cluster to the record, or checks the identity of a known one. Returns its position in the record.
     fn record_cluster(&mut self, cluster: &Cluster, survey: Survey, has_public_address: bool) -> Result<usize, String> {
-        let (ContextChoice { name, context, .. }, known) = (&cluster.choice, &mut self.record.clusters);
+        let ContextChoice { name, context, .. } = &cluster.choice;
+        let known = &mut self.record.clusters;
         if let Some(other) = known.iter().find(|other| other.uid == cluster.uid && other.choice.name != *name) {
             let ContextChoice { name: other, context: first, .. } = &other.choice;
             return Err(format!(
@@ -154,7 +155,8 @@ impl Plan {
 
     /// Plans the account with which `signpost publish` writes to the cluster of `context`.
     async fn add_publishing(&mut self, context: &str, selection: &ContextSelection) -> Result<(), String> {
-        let (account, name) = (Account::SignpostPublish, Account::SignpostPublish.name());
+        let account = Account::SignpostPublish;
+        let name = Account::SignpostPublish.name();
         let kubeconfig = selection.kubeconfig.as_ref().and_then(|file| std::path::absolute(file).ok());
         let choice = ContextChoice { context: context.into(), kubeconfig, ..ContextChoice::named_after(&name) };
         let cluster = Cluster { account, ..Cluster::connect(choice).await? };
@@ -176,7 +178,8 @@ impl Plan {
         if !has_token {
             known.token_secret = accounts::new_secret_name(&account.name())?;
         }
-        let (mut create, mut foreign) = (Vec::new(), 0);
+        let mut create = Vec::new();
+        let mut foreign = 0;
         for object in KubeObject::of_setup(account, &known.token_secret) {
             let subject = format!("the {} {}", object.kind(), object.name());
             match object.find_in(&cluster).await? {
@@ -200,12 +203,14 @@ impl Plan {
             }
         }
         if foreign > 0 && !create.is_empty() {
-            let (name, objects) = (&known.choice.name, count_of(foreign, "object"));
+            let name = &known.choice.name;
+            let objects = count_of(foreign, "object");
             self.notes.push(format!("{name} already has {objects} of config/rbac, which will not be changed."));
         }
         let file = self.paths.kubeconfig(&known);
         let is_current = has_token && accounts::has_server(&file, &accounts::verified_server(&cluster).await?);
-        let (token_secret, kubeconfig) = (known.token_secret.clone(), (!is_current).then_some(file));
+        let token_secret = known.token_secret.clone();
+        let kubeconfig = (!is_current).then_some(file);
         self.clusters.push(ClusterChange { cluster, token_secret, create, delete: Vec::new(), kubeconfig });
         Ok(known)
     }
@@ -276,7 +281,8 @@ impl Plan {
             }
             return Ok(plan);
         };
-        let (mut plan, mut removed) = (Plan::new(paths, earlier.clone(), None), Vec::new());
+        let mut plan = Plan::new(paths, earlier.clone(), None);
+        let mut removed = Vec::new();
         for choice in choose_clusters(Some(&earlier), selection)? {
             let unknown = || format!("the setup has no cluster with the context {}: correct --context", choice.context);
             let known = earlier.clusters.iter().find(|known| known.choice.name == choice.name).ok_or_else(unknown)?;
@@ -465,7 +471,9 @@ fn choose_clusters(record: Option<&Record>, selection: &ContextSelection) -> Res
 
 /// Returns the last lines of a run. `examples` are names that have an answer.
 fn next_step(record: &Record, config: &Path, examples: &[String]) -> String {
-    let (option, address, port) = (config_option(config), DEFAULT_LISTENER.ip(), DEFAULT_LISTENER.port());
+    let option = config_option(config);
+    let address = DEFAULT_LISTENER.ip();
+    let port = DEFAULT_LISTENER.port();
     let done = format!("\nDone. The tokens do not expire; `signpost init --remove{option}` revokes them.");
     if record.publish.is_some() {
         return format!(
@@ -509,7 +517,8 @@ fn check_same_zones(record: &Record, selection: &ContextSelection, name_servers:
         && selection.hosts.iter().all(|zone| record.hosts.contains_key(&domain(zone)))
         && (name_servers.is_empty() || name_servers == record.name_servers);
     is_same.then_some(()).ok_or_else(|| {
-        let (zones, config) = (record.all_zones().collect::<Vec<_>>().join(", "), record.config.display());
+        let zones = record.all_zones().collect::<Vec<_>>().join(", ");
+        let config = record.config.display();
         format!("this directory is set up for {zones}: to change zones or name servers, edit {config}, or use --remove first")
     })
 }

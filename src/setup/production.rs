@@ -70,7 +70,8 @@ impl Production {
         is_signed: bool,
         remove: bool,
     ) -> Result<Production, String> {
-        let (paths, mut file) = (Paths::beside(config), ProductionFile::read(config)?);
+        let paths = Paths::beside(config);
+        let mut file = ProductionFile::read(config)?;
         file.apply_options(selection, options, is_signed)?;
         let helm = Helm::new(paths.state.join("chart"), options.print)?;
         let (keys, contexts, sites, leaving, skipped, notes) = Default::default();
@@ -104,7 +105,8 @@ impl Production {
     /// Reads all clusters. One that fails is skipped, unless it is `required`. With `remove`, the required ones leave.
     async fn connect(&mut self, required: &[ContextChoice], remove: bool) -> Result<(), String> {
         for choice in &self.contexts {
-            let (name, leaves) = (&choice.name, remove && required.contains(choice));
+            let name = &choice.name;
+            let leaves = remove && required.contains(choice);
             let site = match Cluster::connect(choice.clone()).await {
                 Ok(cluster) => Site::read(cluster, &self.file, leaves).await,
                 Err(error) if leaves => Err(format!("{error}\n{}", self.file.advice_for_lost(name))),
@@ -120,7 +122,8 @@ impl Production {
             if let Some(other) =
                 self.sites.iter().chain(&self.leaving).find(|other| other.cluster.uid == site.cluster.uid)
             {
-                let (first, second) = (&other.cluster.choice.context, &choice.context);
+                let first = &other.cluster.choice.context;
+                let second = &choice.context;
                 return Err(format!("the contexts {first} and {second} lead to the same cluster: omit one of them"));
             }
 
@@ -188,7 +191,8 @@ impl Production {
         } else if self.sites.is_empty() {
             format!("\nRemoved. {}, DNSSEC keys and the namespaces stay.\n", config.display())
         } else {
-            let (records, option) = (self.file.delegation(&self.keys)?, config_option(config));
+            let records = self.file.delegation(&self.keys)?;
+            let option = config_option(config);
             format!(
                 "\nDone. Next, give the parent zone these records. `signpost diagnose{option}` checks them.\n{records}"
             )
@@ -261,7 +265,8 @@ impl Production {
     /// Creates the keys and load balancers of the new clusters, and lists them in the file. Returns false if the user
     /// must run the printed commands first.
     async fn add_sites(&mut self) -> Result<bool, String> {
-        let (mut has_printed, mut keys) = (false, Vec::new());
+        let mut has_printed = false;
+        let mut keys = Vec::new();
         for site in self.sites.iter().filter(|site| site.is_new) {
             keys.push((site, site.create_key().await?));
             if site.addresses(&self.file).await.is_err() {

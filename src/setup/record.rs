@@ -127,7 +127,9 @@ impl Record {
     pub fn file_text(&self) -> String {
         let clusters: String = self.clusters.iter().chain(&self.publish).map(RecordedCluster::entry).collect();
         let clusters: String = clusters.lines().map(|line| format!("  {line}\n")).collect();
-        let (zones, name_servers, publish) = (self.zone_section(), self.name_server_section(), self.publish_section());
+        let zones = self.zone_section();
+        let name_servers = self.name_server_section();
+        let publish = self.publish_section();
         format!(
             "# Written by `signpost init`. config/reference.yaml explains all keys. After an edit, run `signpost reload`.\n\
              {zones}{name_servers}\
@@ -207,7 +209,8 @@ impl Record {
 impl RecordedCluster {
     /// Returns a cluster without a location or addresses.
     pub fn new(cluster: &Cluster, token_secret: String) -> Self {
-        let (choice, uid) = (cluster.choice.clone(), cluster.uid.clone());
+        let choice = cluster.choice.clone();
+        let uid = cluster.uid.clone();
         Self { choice, token_secret, uid, has_public_address: false, settings: String::new() }
     }
 
@@ -218,7 +221,8 @@ impl RecordedCluster {
 
     /// Returns the cluster's lines in the list `clusters`.
     pub fn entry(&self) -> String {
-        let (name, file) = (scalar(&self.choice.name), self.kubeconfig());
+        let name = scalar(&self.choice.name);
+        let file = self.kubeconfig();
         format!("- name: {name}\n  kubeconfig: {CREDENTIALS}/{file}\n{}", self.settings)
     }
 }

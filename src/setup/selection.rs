@@ -173,7 +173,8 @@ mod tests {
     fn a_trial_needs_a_zone_and_distinct_clusters() {
         let trial = |zone: &str, contexts: &[&str]| {
             let contexts = contexts.iter().map(|text| ContextChoice::parse(text).unwrap()).collect();
-            let (zones, hosts) = (vec![zone_name(zone).unwrap()], vec![zone_name("example.com").unwrap()]);
+            let zones = vec![zone_name(zone).unwrap()];
+            let hosts = vec![zone_name("example.com").unwrap()];
             ContextSelection { zones, hosts, contexts, kubeconfig: None }.trial()
         };
         let config = trial("fed.example.com", &["a", "x@b"]).unwrap().load().unwrap();

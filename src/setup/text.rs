@@ -31,7 +31,8 @@ pub(super) fn without_entry(text: &str, list: &str, name: &str) -> Option<String
     let block = find_block(&lines, list)?;
     let width = lines[block.clone()].iter().find_map(|line| indentation(line));
     let mut starts = block.clone().filter(|at| indentation(&lines[*at]) == width).skip(position);
-    let (start, next) = (starts.next()?, starts.next().unwrap_or(block.end));
+    let start = starts.next()?;
+    let next = starts.next().unwrap_or(block.end);
     let last = (start..next).rfind(|at| indentation(&lines[*at]).is_some())?;
     lines.drain(start..=last);
     Some(lines.join("\n") + "\n").filter(|edited| parse(edited, list) == Some((rest, items)))
@@ -99,7 +100,8 @@ mod tests {
                 "    e: 1\n",
             ),
         ] {
-            let (without, with) = ([before, after].concat(), [before, entry, after].concat());
+            let without = [before, after].concat();
+            let with = [before, entry, after].concat();
             for text in [&without, &with] {
                 assert_eq!(with_entry(text, list, "- name: b\n  c: 1\n").as_ref(), Some(&with));
                 assert_eq!(without_entry(text, list, "b").as_ref(), Some(&without));

@@ -60,8 +60,11 @@ pub fn read(data: &DirectiveData) -> Result<Directive, Reason> {
             time.map(Some).ok_or_else(|| field(key, Fault::NOT_A_TIME))
         }
     };
-    let (scheduled, started, until) = (time("from")?, time("started")?, time("until")?);
-    let (from, has_started) = (scheduled.or(started), scheduled.is_none() && started.is_some());
+    let scheduled = time("from")?;
+    let started = time("started")?;
+    let until = time("until")?;
+    let from = scheduled.or(started);
+    let has_started = scheduled.is_none() && started.is_some();
     if let (Some(from), Some(until)) = (from, until)
         && until <= from
     {

@@ -105,7 +105,8 @@ pub fn read_once(cluster: &ClusterConfig, limits: &Limits) -> Option<SourceConte
                 message: located.to_string(),
                 is_harmless: located.problem.category().is_harmless(),
             };
-            let (origin, problems) = (directory.display().to_string(), problems.into_iter().map(describe).collect());
+            let origin = directory.display().to_string();
+            let problems = problems.into_iter().map(describe).collect();
             Some(SourceContents { origin, objects, conditions, problems, more_problems })
         }
         ClusterSource::Addresses { .. } | ClusterSource::Reader => Some(SourceContents::default()),

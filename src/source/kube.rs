@@ -43,7 +43,8 @@ async fn follow(api: ApiClient, feed: Feed, identities: Arc<Identities>) {
     let restored = feed.status.take_restored_sync_point();
     feed.status.start_source();
     let cluster = &ClusterContext::new(api, feed, identities, restored.cluster_uid);
-    let (connection, config) = (&cluster.connection, &cluster.feed.config);
+    let connection = &cluster.connection;
+    let config = &cluster.feed.config;
     let stores: Vec<_> = config.kinds().into_iter().map(|kind| KindStore::new(cluster, kind)).collect();
     let mut reflectors = Vec::new();
     for store in &stores {
@@ -56,7 +57,8 @@ async fn follow(api: ApiClient, feed: Feed, identities: Arc<Identities>) {
             let version = restored.resource_versions.get(&(kind, namespace.cloned()));
             (namespace.map(Label::as_str), KnownVersion::new(version.cloned().unwrap_or_default()))
         });
-        let (api_versions, page_size) = (kind.spec().group.versions, page_size(connection.api.timing(), kind));
+        let api_versions = kind.spec().group.versions;
+        let page_size = page_size(connection.api.timing(), kind);
         reflectors.push(Reflector::new(connection, store, collection(kind), api_versions, scopes, page_size).run());
     }
     let forward_requests = async {

@@ -66,7 +66,8 @@ impl ProblemLog {
                 logged.clear();
             }
             if logged.insert((converted.key(), problem.clone())) {
-                let (cluster, kind) = (&feed.config.name, kind.spec().resource);
+                let cluster = &feed.config.name;
+                let kind = kind.spec().resource;
                 let object = converted.key().map_or("unnamed".to_owned(), |key| key.to_string());
                 warn!(%cluster, %kind, %object, reason = problem.to_string(), "{message}");
             }

@@ -53,12 +53,16 @@ pub async fn run(client: PeerClient, feed: Feed) {
 }
 
 async fn follow(client: &PeerClient, feed: &Feed) {
-    let (cluster, address, status) = (&feed.config.name, &client.link.address, &feed.status);
+    let cluster = &feed.config.name;
+    let address = &client.link.address;
+    let status = &feed.status;
     // The status keeps the UID and the versions of a snapshot, but forgets those of an earlier source.
     status.take_restored_sync_point();
     status.start_source();
     status.conditions().set_error(LINK, Some(format!("{address}: not connected yet")));
-    let (mut decoder, mut pause, mut logged) = (StreamDecoder::new(feed), MIN_PAUSE, BTreeSet::new());
+    let mut decoder = StreamDecoder::new(feed);
+    let mut pause = MIN_PAUSE;
+    let mut logged = BTreeSet::new();
     loop {
         let start = Instant::now();
         let Err(error) = read_stream(client, feed, &mut decoder).await else {

@@ -54,7 +54,8 @@ pub async fn prepare(config: &ClusterSecrets) -> Result<SecretSource, AccessErro
 pub async fn list_once(config: &ClusterSecrets) -> Result<SecretList, ApiError> {
     let api = access::open(CLIENT_NAME, &config.source, Timing::default()).await?;
     let registrations = Registrations::new(std::time::Instant::now());
-    let (store, mut list) = (SecretStore::new(config, &registrations), SecretList::new());
+    let store = SecretStore::new(config, &registrations);
+    let mut list = SecretList::new();
     api.list(SECRETS.in_namespace(config.namespace.as_str()), None, |secret| store.collect(&mut list, &secret)).await?;
     store.complete(&mut list).await?;
     Ok(list)
@@ -133,7 +134,8 @@ impl<'a> SecretStore<'a> {
                     Some(_) => "invalid Secret, its last valid registration stays in use",
                     None => "invalid Secret, no cluster registered",
                 };
-                let (reason, error) = (problem.reason(), problem.to_string());
+                let reason = problem.reason();
+                let error = problem.to_string();
                 warn!(namespace = %self.config.namespace, secret = %name, reason, error, "{message}");
                 secret.problem = Some(problem);
             }
@@ -202,7 +204,8 @@ impl ReflectorStore for SecretStore<'_> {
     }
 
     async fn delete(&self, secret: &EncodedObject) -> Result<(), ApiError> {
-        let (name, known) = (name_of(secret)?, &mut *self.known());
+        let name = name_of(secret)?;
+        let known = &mut *self.known();
         if known.by_name.contains_key(&name) {
             match known.losses.allow_deletion(&name, known.by_name.len(), Moment(self.started.elapsed())) {
                 true => drop(known.by_name.remove(&name)),
@@ -225,7 +228,9 @@ impl ReflectorStore for SecretStore<'_> {
 
     fn report_error(&self, error: &ApiError, is_repeated: bool) {
         if !is_repeated {
-            let (namespace, reason, error) = (&self.config.namespace, error.reason().label(), error.to_string());
+            let namespace = &self.config.namespace;
+            let reason = error.reason().label();
+            let error = error.to_string();
             warn!(%namespace, reason, error, "list or watch of cluster Secrets failed, retrying");
         }
     }

@@ -265,7 +265,9 @@ impl SourceStatus {
 
     /// Returns a reason for each needed kind of object that the API server lacks or forbids. Optional kinds are skipped.
     pub fn missing_kinds(&self, cluster: &ClusterConfig) -> Vec<Reason> {
-        let (mut reasons, mut forbidden, mut not_installed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut reasons = Vec::new();
+        let mut forbidden = Vec::new();
+        let mut not_installed = Vec::new();
         for kind in ObjectKind::ALL.into_iter().filter(|kind| self.is_missing(*kind)) {
             match kind.spec().requirement {
                 _ if kind == ObjectKind::ServiceExport && cluster.export == ExportRule::ServiceExport => {

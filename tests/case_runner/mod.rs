@@ -498,13 +498,15 @@ pub fn read_case_files() -> BTreeMap<String, CaseFile> {
 }
 
 pub fn run_cases(sources: &[(&str, ObjectSource<'_>)]) {
-    let (mut count, mut failures) = (0, String::new());
+    let mut count = 0;
+    let mut failures = String::new();
     for (file, parsed) in read_case_files() {
         for federation in &parsed.federations {
             let directory = tempfile::tempdir().expect("a temporary directory");
             let loaded = federation.load_config(directory.path());
             let mut add_failure = |case: &Case, source: &str, details: String| {
-                let (federation, Case { title, query, view, .. }) = (&federation.title, case);
+                let federation = &federation.title;
+                let Case { title, query, view, .. } = case;
                 writeln!(failures, "{file}: {federation}: {title} ({query}, view {view}, {source}):\n{details}")
                     .expect("writing to a String");
             };

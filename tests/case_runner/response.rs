@@ -153,7 +153,8 @@ pub fn relative_to_zone(word: &str) -> String {
 
 /// Formats both responses, and marks the lines that only one of them has.
 pub fn format_difference(expected: &Response, actual: &Response) -> String {
-    let (expected, actual) = (expected.lines(), actual.lines());
+    let expected = expected.lines();
+    let actual = actual.lines();
     let mut text = String::new();
     for (title, mark, lines, others) in [("expected", '-', &expected, &actual), ("actual", '+', &actual, &expected)] {
         writeln!(text, "  {title}:").expect("writing to a String");

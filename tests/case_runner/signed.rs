@@ -15,17 +15,16 @@ use super::{Case, CaseFederation, MIN_CASES, TestResponder, ZONE, read_case_file
 
 /// Creates a key. Returns its directory and its DS record.
 pub fn create_key(algorithm: Algorithm) -> (TempDir, String) {
-    let (directory, zone) = (
-        tempfile::tempdir().expect("a temporary directory"),
-        signpost_core::dns::names::Name::parse(ZONE).expect("a name"),
-    );
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let zone = signpost_core::dns::names::Name::parse(ZONE).expect("a name");
     let keys = KeyFile::create(directory.path(), &zone, algorithm, 3600).expect("a writable directory");
     (directory, keys.active.ds_record(&zone))
 }
 
 /// Calls `check` for each case with a responder that signs the zone, and panics with all errors.
 pub fn for_each_case(keys: &TempDir, mut check: impl FnMut(&Case, &mut TestResponder) -> Result<(), String>) {
-    let (mut count, mut failures) = (0, String::new());
+    let mut count = 0;
+    let mut failures = String::new();
     for (file, parsed) in read_case_files() {
         for mut federation in parsed.federations {
             federation.zone = format!("dnssec: {{keys: '{}'}}, {}", keys.path().display(), federation.zone);
@@ -67,7 +66,8 @@ pub fn ask(
     if let Some((name, rtype)) = question {
         query.queries[0].set_name(name.clone()).set_query_type(rtype);
     }
-    let (client, query) = (case.client(&test.config, transport), query.to_vec().expect("a valid query"));
+    let client = case.client(&test.config, transport);
+    let query = query.to_vec().expect("a valid query");
     Message::from_vec(&answer(&test.reader, &mut test.responder, client, &query).expect("a response"))
         .expect("a message")
 }

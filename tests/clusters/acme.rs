@@ -108,7 +108,8 @@ fn two_clients_obtain_certificates_for_the_same_name_through_different_instances
     );
     let _resolver = DnsServer::start_in(&sandbox.namespace, &DnsServerConfig::Unbound { text: &stub }, RESOLVER);
     let (authority, lego) = sandbox.start_pebble();
-    let (host, challenge) = (format!("cart.shop.{ZONE}"), format!("_acme-challenge.cart.shop.{ZONE}"));
+    let host = format!("cart.shop.{ZONE}");
+    let challenge = format!("_acme-challenge.cart.shop.{ZONE}");
     // lego deletes the whole record set before it adds its value. A value of the other key must survive that.
     federation.nsupdate(1, "", &format!("add {challenge} 60 TXT pending")).expect("an accepted update");
     let obtain = |n: usize| {

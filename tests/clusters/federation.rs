@@ -368,7 +368,8 @@ fn copy(from: &Path, to: &Path) {
 fn a_lost_or_restored_federation_api_changes_no_member() {
     let federation = federation();
     let federate = federation.start_program();
-    let (api, members) = (&federation.api, &federation.members);
+    let api = &federation.api;
+    let members = &federation.members;
     create_namespace(&federation, "restored");
     let names = ["changed", "deleted", "kept"];
     names.iter().for_each(|name| api.apply(&service("restored", name)));

@@ -141,8 +141,10 @@ fn without_a_server_the_cluster_is_identified_by_other_means() {
     let state = test.state_section();
     let signpost = Signpost::start(&test.setup([0, 1], User::Reader, &format!("{DIRECTIVES}{state}")));
     test.wait_for_snapshots();
-    let (admin, reader) = (signpost.ports.admin.to_string(), test.clusters[1].kubeconfig().display().to_string());
-    let (no_server, no_state) = ((admin.as_str(), "127.0.0.1:1"), (state.as_str(), ""));
+    let admin = signpost.ports.admin.to_string();
+    let reader = test.clusters[1].kubeconfig().display().to_string();
+    let no_server = (admin.as_str(), "127.0.0.1:1");
+    let no_state = (state.as_str(), "");
     let unreachable = test.clusters[1].kubeconfig_through_as(loopback(1), User::Reader).display().to_string();
     let no_credentials = (reader.as_str(), unreachable.as_str());
     let unnamed = test.kubeconfig(["one", "two"], User::Admin);
@@ -188,7 +190,8 @@ fn swapped_kubeconfigs_get_no_votes_and_are_diagnosed() {
     let twin = test.clusters[0].kubeconfig().display().to_string();
     let admin = right.ports.admin.to_string();
     let swap = [(first.as_str(), "FIRST"), (second.as_str(), first.as_str()), ("FIRST", second.as_str())];
-    let (no_server, no_state) = ((admin.as_str(), "127.0.0.1:1"), (state.as_str(), ""));
+    let no_server = (admin.as_str(), "127.0.0.1:1");
+    let no_state = (state.as_str(), "");
     let diagnose = |changes: &[(&str, &str)]| {
         run(&test.changed_config(&right, changes), "diagnose").unwrap_or_else(|output| output)
     };

@@ -90,7 +90,8 @@ fn code(status: &str, extended_errors: &[u16]) -> (String, Vec<u16>) {
 fn changes_in_a_cluster_show_in_the_answers() {
     let clusters = federation();
     let signpost = Signpost::start(&Setup::new(clusters.iter().map(direct).collect()));
-    let (external, internal) = (Dig::at(signpost.ports.external), Dig::at(signpost.ports.internal));
+    let external = Dig::at(signpost.ports.external);
+    let internal = Dig::at(signpost.ports.internal);
     let name = format!("cart.changes.{ZONE}");
     assert_eq!(status(&external, &name), Ok(code("NXDOMAIN", &[])));
 
@@ -356,7 +357,8 @@ fn exports_and_imports_of_the_mcs_api_are_used_after_the_installation_of_its_crd
     }
     let setup = Setup { mcs: true, ..Setup::new(clusters[..2].iter().map(direct).collect()) };
     let signpost = Signpost::start(&setup);
-    let (external, internal) = (Dig::at(signpost.ports.external), Dig::at(signpost.ports.internal));
+    let external = Dig::at(signpost.ports.external);
+    let internal = Dig::at(signpost.ports.internal);
     // The main zone does not depend on the MCS API.
     wait_for_answer(&external, &format!("cart.mcs.{ZONE}"), &INGRESS[..2], DEADLINE);
     let name = "cart.mcs.svc.clusterset.local";

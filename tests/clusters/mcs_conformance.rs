@@ -57,7 +57,8 @@ struct Site {
 
 impl Site {
     fn start(clusters: &[Cluster], own: usize) -> Site {
-        let (cluster, address) = (&clusters[own], CLUSTER_ADDRESSES[own]);
+        let cluster = &clusters[own];
+        let address = CLUSTER_ADDRESSES[own];
         let sources = clusters.iter().map(|cluster| MemberSource::Kubeconfig(cluster.kubeconfig()));
         let mut setup = Setup { mcs: true, ..Setup::new(sources.collect()) };
         setup.clusters.iter_mut().for_each(|member| member.network = "pods");
@@ -132,7 +133,8 @@ fn run_dns_tests(clusters: &[Cluster]) -> Report {
         panic!("the suite wrote no report; its output:\n{output}");
     };
     let report: Value = serde_saphyr::from_str(&text).expect("the report is valid YAML");
-    let (mut passed, mut failed) = (0, Vec::new());
+    let mut passed = 0;
+    let mut failed = Vec::new();
     for test in items(&report["groups"]).flat_map(|group| items(&group["tests"])) {
         if test["passed"] == true {
             passed += 1;
@@ -191,7 +193,8 @@ async fn import(
     applied: &mut HashMap<String, Value>,
 ) -> Result<(), kube::Error> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let (namespace, name) = (text(&export["namespace"]), text(&export["name"]));
+    let namespace = text(&export["namespace"]);
+    let name = text(&export["name"]);
     let service = source.get(&format!("/api/v1/namespaces/{namespace}/services/{name}")).await?;
     let slices_path = format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices");
     let slices = source.list(&format!("{slices_path}?labelSelector=kubernetes.io/service-name={name}")).await?;

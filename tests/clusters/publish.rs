@@ -133,14 +133,16 @@ spec: {endpoints: [{dnsName: www.example.net, recordType: A, targets: [192.0.2.1
 
 #[test]
 fn invalid_input_causes_an_error_and_a_metric_and_no_change() {
-    let (hub, directory) = (Cluster::start_with("hub", Controllers::None), tempfile::tempdir().expect("a directory"));
+    let hub = Cluster::start_with("hub", Controllers::None);
+    let directory = tempfile::tempdir().expect("a directory");
     let write =
         |file: &str, text: &str| std::fs::write(directory.path().join(file), text).expect("a writable directory");
     let publish_hosts = |hosts: &str| {
         let service = provider::service("web", &format!("signpost.dev/hostname: '{hosts}'"));
         write("berlin/web.yaml", &format!("{service}status: {{loadBalancer: {{ingress: [{{ip: 104.16.1.1}}]}}}}\n"));
     };
-    let (long, admin) = (format!("{0}.{0}.{0}.{1}.example.com", "a".repeat(63), "b".repeat(40)), loopback(free_port()));
+    let long = format!("{0}.{0}.{0}.{1}.example.com", "a".repeat(63), "b".repeat(40));
+    let admin = loopback(free_port());
     std::fs::create_dir(directory.path().join("berlin")).expect("a writable directory");
     publish_hosts("www.example.com");
     let config = format!(

@@ -152,7 +152,8 @@ fn invalid_input_changes_nothing_and_an_interrupted_run_is_completed() {
     // A revoked token is replaced by another one.
     let kubeconfig =
         || fs::read_to_string(user.path("signpost-credentials/oregon.kubeconfig")).expect("the file exists");
-    let (revoked, names) = (kubeconfig(), accounts(&clusters[1]));
+    let revoked = kubeconfig();
+    let names = accounts(&clusters[1]);
     clusters[1].kubectl(&["-n", "signpost", "delete", "secrets", "--all"]);
     user.run("init --yes").expect("the setup is repaired");
     assert!(kubeconfig() != revoked && accounts(&clusters[1]) != names);

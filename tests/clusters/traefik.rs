@@ -78,8 +78,10 @@ fn signpost_returns_a_cluster_if_traefik_serves_the_name() {
     for words in situations.values().filter_map(|situation| situation.differs.as_ref()) {
         assert!(page.contains(words), "docs/hosts.md does not list the difference {words:?}");
     }
-    let (directory, namespace) = (tempfile::tempdir().expect("a temporary directory"), NetworkNamespace::new());
-    let (directory, cluster) = (directory.path(), Cluster::start_with("traefik", Controllers::None));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let namespace = NetworkNamespace::new();
+    let directory = directory.path();
+    let cluster = Cluster::start_with("traefik", Controllers::None);
     let apply = applier(&cluster, directory);
     install_traefik_crds(&cluster);
     cluster.install_gateway_crds();
@@ -144,8 +146,8 @@ impl Comparison {
     /// Returns an error that lists the situations with unexpected results.
     fn compare(&self) -> Result<(), String> {
         self.traefik.check_running()?;
-        let (statuses, returned) =
-            (self.request_all(), [&self.without_probes, &self.with_probes].map(|own| self.returned(own)));
+        let statuses = self.request_all();
+        let returned = [&self.without_probes, &self.with_probes].map(|own| self.returned(own));
         let mut errors = String::new();
         for (name, situation) in &self.situations {
             let status = statuses.get(name).copied().unwrap_or_default();
@@ -275,7 +277,8 @@ fn setup(kubeconfig: &Path, situations: &BTreeMap<String, Situation>, directory:
     fs::create_dir(&manifests).expect("a writable directory");
     fs::write(manifests.join("all.yaml"), application::manifests(objects)).expect("a writable directory");
     let mut setup = Setup::new(vec![MemberSource::Kubeconfig(kubeconfig.into()), MemberSource::Manifests(manifests)]);
-    let (zone_file, probe) = (repository().join("zones/example.com.zone"), "https status=200-401");
+    let zone_file = repository().join("zones/example.com.zone");
+    let probe = "https status=200-401";
     setup.zone_settings =
         format!("- {{name: example.com, schema: hosts, file: '{}', probe: {probe}}}\n", zone_file.display());
     if has_probes {

@@ -144,7 +144,8 @@ fn a_challenge_does_not_hide_the_wildcard_of_its_host() {
 fn invalid_updates_get_their_response_code_and_change_nothing() {
     use ResponseCode::{FormErr, NoError, NotAuth, NotZone, Refused};
     let server = Server::start();
-    let (valid, by_a) = (|| add(CHALLENGE, "wrong"), |message| signed(message, "a", SECRET, 0));
+    let valid = || add(CHALLENGE, "wrong");
+    let by_a = |message| signed(message, "a", SECRET, 0);
     let changed = |change: fn(&mut Message)| {
         let mut message = update([valid()]);
         change(&mut message);
@@ -206,7 +207,8 @@ fn a_key_has_a_limited_number_of_updates() {
 
 #[test]
 fn the_targets_of_acme_challenges_can_be_changed() {
-    let (server, target) = (Server::start(), "www.example.org.acme.shop");
+    let server = Server::start();
+    let target = "www.example.org.acme.shop";
     assert_eq!(server.change("a", add(target, "1")), ResponseCode::Refused);
     server.reload_with("zones:\n", &format!("zones:\n- {{name: example.org, acmeChallenges: acme.shop.{ZONE}}}\n"));
     wait_for("the zone", START_TIMEOUT, || check_equal(server.change("a", add(target, "1")), ResponseCode::NoError));

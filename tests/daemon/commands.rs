@@ -22,7 +22,8 @@ fn shell(directory: &Path, line: &str) -> Result<String, String> {
 #[test]
 fn reload_reports_the_result_and_status_an_outdated_configuration() {
     let server = DemoServer::demo();
-    let (demo, file) = (&server.demo, server.demo.config());
+    let demo = &server.demo;
+    let file = server.demo.config();
     let run = |command: &str| shell(demo.path(), &format!("signpost {command} --config config/demo.yaml"));
     assert!(!run("status").expect("a status").contains("problem"));
 
@@ -75,7 +76,8 @@ fn commands_find_the_default_file_and_print_json() {
     shell(&directory, &format!("signpost status --admin 127.0.0.1:{}", server.ports.admin)).expect("no file is needed");
 
     fs::copy(server.demo.config(), directory.join("signpost.yaml")).expect("a writable directory");
-    let (dump, external) = (format!("dump {ZONE}"), json!(EXTERNAL[0]));
+    let dump = format!("dump {ZONE}");
+    let external = json!(EXTERNAL[0]);
     for (command, pointer, expected) in [
         ("check", "/valid", json!(true)),
         ("check", "/zones/0/names/0/clusters/0/cluster", json!("cluster-1")),

@@ -18,7 +18,8 @@ fn signing_tag(signpost: &Signpost) -> Result<String, String> {
 #[test]
 fn keys_are_reloaded_and_invalid_ones_are_refused() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (run, file) = (|words: &str| keys(directory.path(), words), directory.path().join(format!("keys/{ZONE}.json")));
+    let run = |words: &str| keys(directory.path(), words);
+    let file = directory.path().join(format!("keys/{ZONE}.json"));
     let tag = |output: String| ds_record(&output).split(' ').nth(2).expect("a key tag").to_owned();
     assert!(run("").unwrap_err().contains("the directory keys has no keys"));
     let first = tag(run(&format!("generate --zone {ZONE} --directory keys")).unwrap());

@@ -65,7 +65,8 @@ fn load_objects_shed_clients() {
     let path = server.demo.manifest(1, "load.yaml");
     let write = |text: &str| fs::write(&path, text).expect("the test directory is writable");
     let service = |spec: &str| {
-        let (name, namespace) = ("my-service", "my-namespace");
+        let name = "my-service";
+        let namespace = "my-namespace";
         format!(
             "apiVersion: signpost.dev/v1alpha1\nkind: ServiceLoad\n\
              metadata: {{name: {name}, namespace: {namespace}}}\nspec: {spec}\n"

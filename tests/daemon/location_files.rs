@@ -220,7 +220,9 @@ fn an_explanation_names_the_prefix_and_the_source_of_a_location() {
     fs::write(demo.path().join("config/offices"), offices).expect("the test directory is writable");
     let server = DemoServer::start(demo, &[]);
     let file = |name: &str| server.demo.path().join("config").join(name).display().to_string();
-    let (config, offices, cities) = (file("demo.yaml"), file("offices"), file("cities.mmdb"));
+    let config = file("demo.yaml");
+    let offices = file("offices");
+    let cities = file("cities.mmdb");
     let matched = |subnet: &str, offline: bool| {
         let mut words = vec!["explain", "--config", &config, SERVICE, "--output", "json", "--subnet", subnet];
         words.extend(offline.then_some("--offline"));
@@ -261,7 +263,9 @@ fn an_explanation_names_the_prefix_and_the_source_of_a_location() {
 
 #[test]
 fn a_database_is_downloaded_and_refreshed_and_survives_failed_downloads() {
-    let (first, second, mut packed) = (database(IOWA, BELGIUM), database(BELGIUM, IOWA), Vec::new());
+    let first = database(IOWA, BELGIUM);
+    let second = database(BELGIUM, IOWA);
+    let mut packed = Vec::new();
     flate2::read::GzEncoder::new(&first[..], flate2::Compression::fast()).read_to_end(&mut packed).expect("gzip");
     let cut = |file: &[u8]| Some(file[..file.len() - 4].to_vec());
     // The current month has no file yet.

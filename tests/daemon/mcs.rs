@@ -27,7 +27,8 @@ fn signpost(arguments: &[&str]) -> String {
 #[test]
 fn clusterset_answers_match_the_readme_and_change_with_the_manifests() {
     let server = DemoServer::start(Demo::clusterset(), &[]);
-    let (berlin, oregon) = (server.external(), server.internal());
+    let berlin = server.external();
+    let oregon = server.internal();
     let own = strings(&["10.10.0.80", "104.198.20.80"]);
     assert_eq!(data(&berlin, CART, "A"), Ok(own.clone()));
     assert_eq!(data(&oregon, CART, "A"), Ok(strings(&["10.20.200.80"])));

@@ -63,7 +63,8 @@ impl Pair {
 
     /// Starts a replica and a reader with the same settings, and waits for the first answer of the reader.
     fn both(&self, configure: impl Fn(&mut Setup)) -> (Signpost, Signpost) {
-        let (replica, reader) = (self.replica(&configure), self.reader(&configure));
+        let replica = self.replica(&configure);
+        let reader = self.reader(&configure);
         expect_address(&reader, 1);
         (replica, reader)
     }
@@ -142,7 +143,8 @@ fn reconfigure(signpost: &Signpost, from: &str, to: &str) {
 #[test]
 fn keys_can_be_rotated_and_a_removed_or_unknown_one_gets_nothing() {
     let pair = Pair::new();
-    let ((replica, reader), [first, second, third]) = (pair.both(|_| {}), [1, 2, 3].map(|n| pair.keys.public(n)));
+    let (replica, reader) = pair.both(|_| {});
+    let [first, second, third] = [1, 2, 3].map(|n| pair.keys.public(n));
     expect_output(&reader, &["diagnose"], "answers, with data from");
 
     reconfigure(&replica, &second, "");
@@ -176,8 +178,8 @@ fn a_peer_with_the_name_of_another_cluster_gets_nothing_and_changes_nothing() {
         (0, "cluster-2 asks for the cluster other, but this address and key belong to cluster-1"),
         (1, "the reader calls itself other, but cluster-1 lists its key for cluster-2"),
     ] {
-        let (replica, reader) =
-            (pair.replica(|_| {}), pair.reader(|setup| setup.clusters[renamed].name = "other".into()));
+        let replica = pair.replica(|_| {});
+        let reader = pair.reader(|setup| setup.clusters[renamed].name = "other".into());
         expect_log(&replica, message);
         expect_status(&reader, message);
         assert!(has_address(&reader, 1).is_err());
@@ -187,11 +189,13 @@ fn a_peer_with_the_name_of_another_cluster_gets_nothing_and_changes_nothing() {
 #[test]
 fn strangers_get_nothing_and_displace_no_stream() {
     let pair = Pair::new();
-    let ((replica, address), reader) = (pair.replica_of(&pair.api, |_| {}), pair.reader(|_| {}));
+    let (replica, address) = pair.replica_of(&pair.api, |_| {});
+    let reader = pair.reader(|_| {});
     expect_address(&reader, 1);
     let connect = |address| (0..300).map(move |_| TcpStream::connect(address).unwrap());
     let _idle = Vec::from_iter(connect(address).chain(connect(replica.ports.external).take(50)));
-    let (mut stranger, mut response) = (TcpStream::connect(address).unwrap(), Vec::new());
+    let mut stranger = TcpStream::connect(address).unwrap();
+    let mut response = Vec::new();
     stranger.write_all(b"GET /v1/cluster HTTP/1.1\r\n\r\n").unwrap();
     stranger.read_to_end(&mut response).unwrap();
     assert_eq!((response.len(), response[0]), (7, 21), "expected only a TLS alert");
@@ -207,7 +211,8 @@ fn a_replica_serves_only_what_it_has_listed_and_gives_way_if_it_loses_its_api_se
     let pair = Pair::new();
     pair.replica(pair.with_state("replica")).stop();
     pair.api.set_frozen(true);
-    let (replica, reader) = (pair.replica(pair.with_state("replica")), pair.reader(|_| {}));
+    let replica = pair.replica(pair.with_state("replica"));
+    let reader = pair.reader(|_| {});
     expect_address(&replica, 1);
     expect_status(&reader, "status 503: this replica ");
     assert!(has_address(&reader, 1).is_err());
@@ -248,13 +253,15 @@ fn older_data_never_replaces_newer_data_unless_a_backup_was_restored() {
 #[test]
 fn a_second_cluster_with_the_key_is_refused_until_the_entry_changes() {
     let pair = Pair::new();
-    let (_replica, reader) = (pair.replica(|_| {}), pair.reader(pair.with_state("reader")));
+    let _replica = pair.replica(|_| {});
+    let reader = pair.reader(pair.with_state("reader"));
     expect_address(&reader, 1);
     reader.stop();
     let other = pair.runtime.block_on(ScriptedApi::start());
     other.set_uid("uid-2");
     put_service(&other, "shop", 2, true);
-    let ((_clone, address), reader) = (pair.replica_of(&other, |_| {}), pair.reader(pair.with_state("reader")));
+    let (_clone, address) = pair.replica_of(&other, |_| {});
+    let reader = pair.reader(pair.with_state("reader"));
     expect_status(&reader, "it runs in another cluster (UID uid-2, expected uid-1)");
     has_address(&reader, 1).unwrap();
     reconfigure(&reader, &pair.balancer.address.to_string(), &format!("localhost:{}", address.port()));
@@ -263,7 +270,8 @@ fn a_second_cluster_with_the_key_is_refused_until_the_entry_changes() {
 
 #[test]
 fn instances_without_snapshots_do_not_wait_for_each_other() {
-    let (pair, addresses) = (Pair::new(), [(); 2].map(|()| loopback(free_port())));
+    let pair = Pair::new();
+    let addresses = [(); 2].map(|()| loopback(free_port()));
     let other = pair.runtime.block_on(ScriptedApi::start());
     put_service(&other, "blog", 2, true);
     let instances = [(1, &pair.api), (2, &other)].map(|(own, api)| {
@@ -281,7 +289,8 @@ fn instances_without_snapshots_do_not_wait_for_each_other() {
 
 #[test]
 fn a_sender_that_cannot_list_a_kind_deletes_nothing() {
-    let (pair, kinds) = (Pair::new(), [ObjectKind::Ingress, ObjectKind::Directive]);
+    let pair = Pair::new();
+    let kinds = [ObjectKind::Ingress, ObjectKind::Directive];
     let data = json!({"action": "drain", "service": "shop/other", "reason": "new rack"});
     let drain = json!({"kind": "ConfigMap", "metadata": {"namespace": "signpost"}, "data": data});
     let backend = json!({"spec": {"defaultBackend": {"service": {"name": "b"}}, "rules": [{"host": "$HOST"}]}});
@@ -345,7 +354,8 @@ fn a_peer_takes_no_name_range_or_ttl_beyond_its_limits() {
 
 #[test]
 fn mass_losses_and_the_location_reach_the_reader() {
-    let (pair, namespaces) = (Pair::new(), Vec::from_iter((0..12).map(|n| format!("n{n}"))));
+    let pair = Pair::new();
+    let namespaces = Vec::from_iter((0..12).map(|n| format!("n{n}")));
     pair.api.set_nodes(&[("eu-west-1", "eu-west-1a")]);
     namespaces.iter().for_each(|namespace| put_service(&pair.api, namespace, 2, true));
     let (replica, reader) = pair.both(|setup| setup.clusters[0].region.clear());
@@ -366,7 +376,8 @@ fn mass_losses_and_the_location_reach_the_reader() {
 fn answers_equal_those_from_the_api_server_after_random_changes_and_cut_links() {
     let pair = Pair::new();
     let replicas = [(); 2].map(|()| pair.replica_of(&pair.api, |_| {}));
-    let (direct, reader) = (&replicas[0].0, pair.reader(|_| {}));
+    let direct = &replicas[0].0;
+    let reader = pair.reader(|_| {});
     let mut random = signpost_core::random::Random::new(getrandom::u64().unwrap());
     for round in 0..8 {
         if round == 1 {
@@ -395,8 +406,10 @@ fn answers_equal_those_from_the_api_server_after_random_changes_and_cut_links() 
 
 #[test]
 fn a_running_federation_moves_from_kubeconfigs_to_peers() {
-    let (pair, address) = (Pair::new(), loopback(free_port()));
-    let (file, [first, second]) = (pair.kubeconfig(&pair.api), [1, 2].map(|n| pair.keys.public(n)));
+    let pair = Pair::new();
+    let address = loopback(free_port());
+    let file = pair.kubeconfig(&pair.api);
+    let [first, second] = [1, 2].map(|n| pair.keys.public(n));
     let instances = [(); 2].map(|()| Signpost::start(&Setup::new(vec![MemberSource::Kubeconfig(file.clone())])));
     for (own, instance) in (1..).zip(&instances) {
         let section = pair.keys.section(own, Some((address, &file)));

@@ -195,8 +195,10 @@ fn sighup_adds_changes_and_removes_listeners() {
 #[test]
 fn sighup_switches_between_one_address_and_the_wildcard() {
     let server = DemoServer::demo();
-    let (port, demo) = (server.ports.internal, &server.demo);
-    let (one, all) = (format!("\"127.0.0.1:{port}\""), format!("\"0.0.0.0:{port}\""));
+    let port = server.ports.internal;
+    let demo = &server.demo;
+    let one = format!("\"127.0.0.1:{port}\"");
+    let all = format!("\"0.0.0.0:{port}\"");
     for (from, to) in [(&one, &all), (&all, &one)] {
         demo.edit_config(from, to);
         reload(&server, APPLIED);
@@ -326,7 +328,8 @@ fn sighup_rejects_an_invalid_configuration() {
 fn sighup_under_load_loses_no_query() {
     const RELOADS: usize = 5;
     let server = DemoServer::demo();
-    let (stop, answered) = (AtomicBool::new(false), AtomicU32::new(0));
+    let stop = AtomicBool::new(false);
+    let answered = AtomicU32::new(0);
     let reader = |port: u16, want: &'static [&'static str]| {
         let mut want: Vec<String> = want.iter().map(ToString::to_string).collect();
         want.sort();
@@ -337,7 +340,8 @@ fn sighup_under_load_loses_no_query() {
         }
     };
     thread::scope(|scope| {
-        let (external, internal) = (server.ports.external, server.ports.internal);
+        let external = server.ports.external;
+        let internal = server.ports.internal;
         let reader = &reader;
         let readers =
             [scope.spawn(move || reader(external, &EXTERNAL)), scope.spawn(move || reader(internal, &INTERNAL))];

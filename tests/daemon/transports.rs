@@ -93,7 +93,8 @@ fn a_reload_restarts_listeners_that_have_open_connections() {
 #[test]
 fn changed_certificates_are_used_without_a_signal_unless_they_are_invalid() {
     let server = EncryptedServer::start(BY_CERTIFICATE, "");
-    let (signpost, demo) = (&server.signpost, &server.signpost.demo);
+    let signpost = &server.signpost;
+    let demo = &server.signpost.demo;
     let expiry = format!(
         "signpost_certificate_expiry_timestamp_seconds{{file=\"{}\"}}",
         server.path("tls/server.crt").display()
@@ -191,7 +192,8 @@ fn strangers_cannot_evict_the_connections_of_clusters() {
 
 #[test]
 fn a_proxy_sends_one_header_before_or_after_the_handshake() {
-    let (server, distrustful) = (start_behind("127.0.0.1"), start_behind("127.0.0.10"));
+    let server = start_behind("127.0.0.1");
+    let distrustful = start_behind("127.0.0.10");
     let header = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\x7f\x02\0\x01\x7f\0\0\x01\x30\x39\x03\x55";
     for transport in ["tls", "https"] {
         let query = |server: &EncryptedServer, headers: [&[u8]; 2]| {

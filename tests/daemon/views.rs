@@ -78,10 +78,12 @@ fn a_listener_never_returns_the_cluster_ip_of_another_cluster() {
     let ports = [server.ports.external, server.ports.internal];
     let stop = AtomicBool::new(false);
     let answers = [AtomicUsize::new(0), AtomicUsize::new(0)];
-    let (one_two, two_one) = (CLUSTERS.concat(), format!("{}{}", CLUSTERS[1], CLUSTERS[0]));
+    let one_two = CLUSTERS.concat();
+    let two_one = format!("{}{}", CLUSTERS[1], CLUSTERS[0]);
     let mut seen = Vec::new();
     thread::scope(|scope| {
-        let (stop, answers) = (&stop, &answers);
+        let stop = &stop;
+        let answers = &answers;
         let pollers = [0, 1].map(|i| scope.spawn(move || poll(ports[i], stop, &answers[i])));
         // Stops the pollers even if the following code panics.
         let ended = StopOnDrop(stop);

@@ -259,7 +259,8 @@ fn comparable_federation(text: &str) -> BTreeMap<(String, String), Value> {
 
 #[test]
 fn the_federation_chart_matches_the_kustomize_base() {
-    let (chart, mut base) = (comparable_federation(&federation_chart()), comparable_federation(&federation_base()));
+    let chart = comparable_federation(&federation_chart());
+    let mut base = comparable_federation(&federation_base());
     // A release cannot create its own namespace.
     base.remove(&("Namespace".to_owned(), "signpost-federation".to_owned())).expect("the base has a namespace");
     assert_eq!(chart.keys().collect::<Vec<_>>(), base.keys().collect::<Vec<_>>());

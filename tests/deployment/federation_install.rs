@@ -277,7 +277,8 @@ fn the_installation_works_as_documented() {
 fn the_documented_gateway_api_is_that_of_the_test_bed() {
     for file in ["docs/federation-install.md", "config/federation/try.sh"] {
         let text = fs::read_to_string(repository().join(file)).expect("the file exists");
-        let (all, current) = (text.matches("/gateway-api/releases/").count(), text.matches(&gateway_release()).count());
+        let all = text.matches("/gateway-api/releases/").count();
+        let current = text.matches(&gateway_release()).count();
         assert!(all > 0 && all == current, "{file} must use {}", gateway_release());
     }
 }

@@ -86,7 +86,8 @@ fn the_program_runs_in_an_image_without_other_files() {
                   mount --bind \"$1/var/lib/signpost\" \"$1/var/lib/signpost\" && \
                   mount -o remount,bind,ro \"$1\" && exec setpriv --no-new-privs chroot --userspec=\"$2:$2\" --groups= \"$1\" \
                   /signpost serve --config /etc/signpost/signpost.yaml";
-    let (folder, user) = (root.display().to_string(), USER.to_string());
+    let folder = root.display().to_string();
+    let user = USER.to_string();
     let words = ["--mount", "setpriv", "--pdeathsig", "KILL", "sh", "-c", script, "sh", &folder, &user];
     let process = Process::start(ProcessOptions {
         name: "image",
@@ -150,7 +151,8 @@ fn write_pod_files(root: &Path, image: &MountedImage, cluster: &Cluster) -> (u16
         .replace(authority.expect("a file"), "/etc/signpost/authority.crt");
     assert!(kubeconfig.contains("https://kubernetes.default.svc:"), "{kubeconfig}");
     let zone = format!("$ORIGIN {ZONE}.\n@ 60 SOA ns1 host 1 3600 600 86400 60\n@ 60 NS ns1\nns1 60 A 127.0.0.1\n");
-    let (port, admin) = (free_port(), free_port());
+    let port = free_port();
+    let admin = free_port();
     let config = format!(
         "zones: [{{name: {ZONE}, file: federation.zone}}]\n\
          clusters: [{{name: imaged, region: here, kubeconfig: {{file: /etc/signpost/kubeconfig}}}}]\n\

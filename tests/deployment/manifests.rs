@@ -235,7 +235,8 @@ fn the_manifests_of_the_federation_are_consistent() {
 #[test]
 fn the_shipped_configurations_match_the_pods() {
     for variant in VARIANTS {
-        let (objects, folder) = (documents(&chart(variant)), tempfile::tempdir().expect("a temporary directory"));
+        let objects = documents(&chart(variant));
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let secret = of_kind(&objects, "Secret");
         for file in secret["data"].as_object().expect("files").keys() {
             fs::write(folder.path().join(file), decoded(secret, file)).expect("the directory is writable");
@@ -274,7 +275,8 @@ fn the_shipped_configurations_match_the_pods() {
             .collect();
         let state = config["state"]["directory"].as_str().expect("a path");
         assert!(mounts.iter().any(|mount| state.starts_with(mount)), "{state} is in {mounts:?}");
-        let (grace, lame_duck) = (pod["terminationGracePeriodSeconds"].as_u64(), config["limits"]["lameDuck"].as_str());
+        let grace = pod["terminationGracePeriodSeconds"].as_u64();
+        let lame_duck = config["limits"]["lameDuck"].as_str();
         let lame_duck: u64 =
             lame_duck.and_then(|text| text.strip_suffix('s')).and_then(|text| text.parse().ok()).expect("seconds");
         assert!(grace.is_some_and(|grace| grace >= lame_duck + 15), "the grace period is too short: {grace:?}");

@@ -68,7 +68,8 @@ fn every_response_to_a_cookie_has_a_cookie() {
     let mut queries: Vec<TestQuery> = names.iter().map(|text| parse_query(text)).collect();
     queries.push(TestQuery { opcode: 5, ..parse_query("@ SOA") });
     queries.push(TestQuery { qclass: 3, ..TestQuery::new("version.bind", 16) });
-    let (mut truncated, mut count) = (0, 0);
+    let mut truncated = 0;
+    let mut count = 0;
     for address in ["198.51.100.7", "2001:db8::7"] {
         let address: IpAddr = address.parse().expect("an address");
         for (query, view) in queries.iter().flat_map(|query| [(query, EXTERNAL), (query, C0)]) {
@@ -152,7 +153,8 @@ impl UdpServer {
     fn new(rate_limit: Option<RateLimitConfig>) -> UdpServer {
         let metrics = Metrics::new();
         let counters = metrics.udp_worker();
-        let (server, limiter) = (test_server(rate_limit), RateLimiter::new(0x1234_5678_9ABC_DEF1));
+        let server = test_server(rate_limit);
+        let limiter = RateLimiter::new(0x1234_5678_9ABC_DEF1);
         UdpServer { server, limiter, metrics, counters, now: Duration::from_secs(1_800_000_000) }
     }
 
@@ -215,7 +217,8 @@ fn check_flood(title: &str, flood: impl Fn(u32) -> (IpAddr, TestQuery)) {
     let is_complete = |response: Option<(Vec<u8>, AnswerOutcome)>| {
         response.is_some_and(|(_, outcome)| outcome.rcode == RcodeClass::NoError && !outcome.truncated)
     };
-    let (mut received, mut sent) = (0, 0);
+    let mut received = 0;
+    let mut sent = 0;
     let mut cookie = CLIENT_COOKIE.to_vec();
     let mut tries_for_cookie = 0;
     for n in 0..FLOOD_QUERIES {
@@ -284,7 +287,8 @@ fn a_flood_for_many_names_is_not_amplified() {
 fn a_victim_is_protected_among_many_forged_addresses() {
     let query = parse_query("_client._tcp.s1.ns SRV").edns(1232);
     let mut server = UdpServer::new(Some(limit(200)));
-    let (mut received, mut sent) = (0, 0);
+    let mut received = 0;
+    let mut sent = 0;
     for n in 0..FLOOD_QUERIES {
         server.now += FLOOD_INTERVAL;
         let noise = Ipv4Addr::from_bits(0x0101_0101_u32.wrapping_add(n.wrapping_mul(0x9E37_79B1) >> 2)).into();
@@ -317,7 +321,8 @@ fn the_limit_does_not_depend_on_the_workers_that_a_client_reaches() {
     for (workers, per_second) in [1, 2, 32].into_iter().flat_map(|workers| [(workers, 190), (workers, 2000)]) {
         let mut server = UdpServer::new(Some(limit(200)));
         let mut limiters: Vec<_> = (0..workers).map(|seed| server.limiter.for_other_worker(seed)).collect();
-        let (start, mut complete) = (server.now, 0);
+        let start = server.now;
+        let mut complete = 0;
         for n in 0..per_second * SECONDS {
             let worker = n as usize % limiters.len();
             // Each worker reads the clock at the start of its batch, so their times differ.

@@ -136,7 +136,8 @@ fn a_hub_without_a_vote_is_not_read_and_does_not_raise_the_majority() {
             "@zones\nhealth: {{quorum: majority}}\nnamespace: dns\npublish: {{cluster: hub}}\n\
              clusters: [{{name: a, inCluster: true}}, {{name: hub, kubeconfig: kubeconfig, export: none, voter: {voter}}}]"
         )));
-        let (hub, publish) = (&config.clusters[1], config.publish.as_ref().unwrap());
+        let hub = &config.clusters[1];
+        let publish = config.publish.as_ref().unwrap();
         assert_eq!((config.voters().len(), hub.is_watched()), (voters, is_read));
         assert_eq!((&publish.source, publish.namespace.as_str()), (&hub.source, "dns"));
     }
@@ -324,7 +325,8 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
         addresses: ["107.194.17.44", "2600::1"].map(|address| address.parse().unwrap()).into(),
     };
     assert_eq!(services[&key("s")], expected);
-    let (external_mode, internal_mode) = (AnswerMode::Nearest { spare: 0 }, AnswerMode::Ordered);
+    let external_mode = AnswerMode::Nearest { spare: 0 };
+    let internal_mode = AnswerMode::Ordered;
     let expected_default = ServiceConfig {
         order: None,
         clients: None,

@@ -226,7 +226,8 @@ fn no_process_of_a_plugin_survives_signpost() {
     let member = directory.join("member");
     std::fs::write(&member, text.replace("127.0.0.1:1", "127.0.0.1:2")).unwrap();
     let source = |file: &Path| format!("kubeconfig: {{file: '{}'}}", file.display());
-    let (api, member) = (source(&kubeconfig), source(&member));
+    let api = source(&kubeconfig);
+    let member = source(&member);
     let federate_config = directory.join("federate.yaml");
     let text = format!("zone: a.example\nadmin: off\napi: {{{api}}}\nclusters: [{{name: c, {member}}}]\n");
     std::fs::write(&federate_config, text).unwrap();

@@ -212,7 +212,8 @@ fn compare_some_answers(
 ) -> Result<(), String> {
     for query in queries().into_iter().filter(is_compared) {
         for view in views() {
-            let (before, after) = (untouched.answer(view, &query), attacked.answer(view, &query));
+            let before = untouched.answer(view, &query);
+            let after = attacked.answer(view, &query);
             if before != after {
                 let text = |octets: &[u8]| Message::from_vec(octets).map(|m| m.to_string()).unwrap_or_default();
                 return Err(format!("{query:?} as {view:?}:\n{}\n\n{}", text(&before), text(&after)));
@@ -271,7 +272,8 @@ fn check_record(view: View, record: &Record) -> Result<(), String> {
 
 #[test]
 fn answers_for_other_names_never_change() {
-    let (mut untouched, mut attacked) = (HostileFederation::new(), HostileFederation::new());
+    let mut untouched = HostileFederation::new();
+    let mut attacked = HostileFederation::new();
     let mut count = 0;
     for kind in KINDS {
         for (i, namespace) in NAMESPACES.iter().enumerate() {
@@ -319,7 +321,8 @@ fn answers_for_other_names_never_change() {
 /// Objects above the limit are refused and counted. Existing objects can still change.
 #[test]
 fn objects_above_the_limit_are_refused() {
-    let (mut untouched, mut attacked) = (HostileFederation::new(), HostileFederation::new());
+    let mut untouched = HostileFederation::new();
+    let mut attacked = HostileFederation::new();
     for n in 0..2 * MAX_OBJECTS {
         let name = format!("svc-{n}");
         assert!(attacked.process(
@@ -341,7 +344,8 @@ fn objects_above_the_limit_are_refused() {
 /// Compares the time for large objects with that for ordinary ones in the same process.
 #[test]
 fn large_objects_do_not_delay_the_updates_of_other_clusters() {
-    let (mut untouched, mut attacked) = (HostileFederation::new(), HostileFederation::new());
+    let mut untouched = HostileFederation::new();
+    let mut attacked = HostileFederation::new();
     let ports: Vec<Value> = (1..=16_000).map(|n| json!({"name": format!("p{n}"), "port": n})).collect();
     let service = |name: &str, cluster_ip: &str| {
         json!({
@@ -413,7 +417,8 @@ proptest! {
             1..60,
         ),
     ) {
-        let (mut untouched, mut attacked) = (HostileFederation::new(), HostileFederation::new());
+        let mut untouched = HostileFederation::new();
+        let mut attacked = HostileFederation::new();
         for (is_service, namespace, name, address, variant, field, value) in objects {
             let kind = if is_service { ObjectKind::Service } else { ObjectKind::EndpointSlice };
             let mut object = hostile_object(kind, NAMESPACES[namespace], NAMES[name], ADDRESSES[address], variant);

@@ -142,7 +142,8 @@ fn listed_objects(updates: Vec<Update>) -> Vec<Object> {
 
 /// Returns the objects that a reader gets at the time `now` from a sender with these `objects`.
 pub fn pass_through(sender: Control, id: ClusterId, objects: Vec<Object>, now: Moment) -> Vec<Object> {
-    let (feed, mut sender) = (new_feed(sender.config(), id), LocalSender::new(sender, id, objects));
+    let feed = new_feed(sender.config(), id);
+    let mut sender = LocalSender::new(sender, id, objects);
     sender.apply(now, None);
     let updates = decode(&mut StreamDecoder::new(&feed), &read_all(&mut sender.copy.subscribe().unwrap()));
     assert_eq!(feed.status.conditions().invalid().next(), None);
@@ -183,8 +184,11 @@ proptest! {
 /// Each step changes or deletes an object, lets time pass, or cuts or restores the link.
 fn check_changes(steps: Vec<(i32, Index)>) {
     let (mut sender, stream) = new_sender(objects("shop", json!({})));
-    let (feed, mut reader) = (new_feed(&LOADED.config, OWN), new_control(&LOADED.config, &LOADED.zones));
-    let (mut decoder, mut stream, mut now) = (StreamDecoder::new(&feed), Some(stream), START);
+    let feed = new_feed(&LOADED.config, OWN);
+    let mut reader = new_control(&LOADED.config, &LOADED.zones);
+    let mut decoder = StreamDecoder::new(&feed);
+    let mut stream = Some(stream);
+    let mut now = START;
     reader.set_objects(OWN, listed_objects(decode(&mut decoder, &read_all(stream.as_mut().unwrap()))));
     for (step, pick) in steps {
         let object = pick.get(&POOL);
@@ -242,7 +246,8 @@ fn check_mutations(mutations: Vec<[Index; 3]>) {
         LazyLock::new(|| LINES.iter().flat_map(|line| parts(String::new(), line)).collect());
     let extremes =
         json!([null, true, false, 0, 255, 65_535, u32::MAX, u64::MAX, "", "*", "::", "a".repeat(300), [], {}]);
-    let (feed, mut reader) = (new_feed(&LOADED.config, OWN), new_control(&LOADED.config, &LOADED.zones));
+    let feed = new_feed(&LOADED.config, OWN);
+    let mut reader = new_control(&LOADED.config, &LOADED.zones);
     let mut decoder = StreamDecoder::new(&feed);
     let mut updates = decode(&mut decoder, &ALL_LINES);
     for (seconds, [line, part, replacement]) in (0..).zip(mutations) {
@@ -336,10 +341,12 @@ fn an_invalid_object_keeps_its_last_valid_state() {
 #[test]
 fn a_replica_without_a_valid_version_of_an_object_does_not_delete_it() {
     let (mut sender, _) = new_sender(Vec::new());
-    let (kind, key) = (POOL[0].kind(), POOL[0].key());
+    let kind = POOL[0].kind();
+    let key = POOL[0].key();
     let list = Update::Reset { kind, objects: Vec::new(), keep: vec![key.clone()] };
     sender.apply(START, Some(list.clone()));
-    let (feed, mut stream) = (new_feed(&LOADED.config, OWN), sender.copy.subscribe().unwrap());
+    let feed = new_feed(&LOADED.config, OWN);
+    let mut stream = sender.copy.subscribe().unwrap();
     let mut decoder = StreamDecoder::new(&feed);
     assert!(decode(&mut decoder, &read_all(&mut stream)).contains(&list));
     sender.apply(START, Some(Update::Delete(kind, key.clone())));
@@ -377,7 +384,8 @@ fn unknown_parts_are_ignored_and_a_foreign_or_incomplete_stream_changes_nothing(
 
 #[test]
 fn a_failed_list_is_not_empty_for_a_new_reader() {
-    let ((mut sender, _), kind) = (new_sender(Vec::new()), ObjectKind::Directive);
+    let (mut sender, _) = new_sender(Vec::new());
+    let kind = ObjectKind::Directive;
     sender.status.progress()[kind as usize] =
         KindProgress { error: Some(ErrorReason::Throttled), ..Default::default() };
     sender.apply(START, None);
@@ -391,10 +399,12 @@ fn a_failed_list_is_not_empty_for_a_new_reader() {
 #[test]
 fn a_missing_kind_is_sent_as_empty_only_after_a_second_list() {
     let (mut sender, _) = new_sender(Vec::new());
-    let (feed, kind) = (new_feed(&LOADED.config, OWN), ObjectKind::ServiceImport);
+    let feed = new_feed(&LOADED.config, OWN);
+    let kind = ObjectKind::ServiceImport;
     feed.status.set_inherited(kind, true);
     sender.status.set_missing(kind, true);
-    let (mut decoder, mut stream) = (StreamDecoder::new(&feed), None);
+    let mut decoder = StreamDecoder::new(&feed);
+    let mut stream = None;
     for lists in [0, 1] {
         sender.status.progress()[kind as usize].lists = lists;
         sender.apply(START, None);

@@ -165,8 +165,9 @@ impl TestSource {
         let prepared = signpost::source::access::client(config.name.as_str(), &config.source, timing).await.unwrap();
         // A short queue, so that the source sometimes waits for the publisher.
         let (sender, updates) = mpsc::channel(2);
-        let (status, relist, stop) =
-            (Arc::new(SourceStatus::new(Instant::now())), Arc::new(Notify::new()), CancellationToken::new());
+        let status = Arc::new(SourceStatus::new(Instant::now()));
+        let relist = Arc::new(Notify::new());
+        let stop = CancellationToken::new();
         let discovered = Arc::<DiscoveredPlaces>::default();
         let feed = Feed {
             cluster: SharedClusterId::new(ClusterId(id)),

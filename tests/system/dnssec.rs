@@ -31,7 +31,8 @@ fn delegation(ds: &str) -> String {
 
 /// Starts the instance for one of [`SERVERS`], with the files in `directory`. The second one cannot reach its second cluster.
 fn start_instance(validators: &Validators, directory: &Path, index: u16) -> Signpost {
-    let (mut setup, root) = (signed_setup(directory), validators.sandbox.directory.path());
+    let mut setup = signed_setup(directory);
+    let root = validators.sandbox.directory.path();
     let second = match index {
         0 => MemberSource::Manifests(root.join("second")),
         _ => MemberSource::Kubeconfig(root.join("unreachable")),

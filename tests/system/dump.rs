@@ -51,7 +51,8 @@ fn manifests(cluster: usize) -> String {
             continue;
         }
         let namespace = format!("n{}", number % 5);
-        let (v4, v6) = (format!("104.16.{cluster}.{number}"), format!("2600:{cluster:x}::{number:x}"));
+        let v4 = format!("104.16.{cluster}.{number}");
+        let v6 = format!("2600:{cluster:x}::{number:x}");
         let ports = match number % 4 {
             0 => "[{port: 80}]",
             1 => "[{name: http, port: 80}, {name: https, port: 443}]",
@@ -186,7 +187,8 @@ fn other_name_servers_give_the_same_answers() {
             ("nsd", DnsServer::start(&DnsServerConfig::Nsd { zone: ZONE, text: &dumped })),
             ("knot", DnsServer::start(&DnsServerConfig::Knot { zone: ZONE, text: &dumped })),
         ];
-        let (mut reference, mut counts) = (DnsConnection::open(server), BTreeMap::<String, usize>::new());
+        let mut reference = DnsConnection::open(server);
+        let mut counts = BTreeMap::<String, usize>::new();
         let mut peers: Vec<(&str, DnsConnection)> =
             peers.iter().map(|(name, peer)| (*name, DnsConnection::open(peer.address))).collect();
         for (name, rtype) in questions(&dumped) {

@@ -110,7 +110,8 @@ impl HealthTestBed {
     }
 
     fn start(&mut self, cluster: usize) {
-        let (name, address) = (format!("backend-{cluster}"), format!("{}:{PORT}", address(cluster)));
+        let name = format!("backend-{cluster}");
+        let address = format!("{}:{PORT}", address(cluster));
         self.backends[cluster - 1] = Some(start_backend(&self.namespace, self.directory.path(), &name, &address));
     }
 

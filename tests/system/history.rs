@@ -33,7 +33,8 @@ spec: {{type: LoadBalancer, clusterIP: 10.0.0.2, ports: [{{port: 80}}]}}
 status: {{loadBalancer: {{ingress: [{{ip: 104.16.{cluster}.2}}]}}}}
 "
     );
-    let (directory, draft) = (root.join(cluster.to_string()), root.join("draft"));
+    let directory = root.join(cluster.to_string());
+    let draft = root.join("draft");
     fs::create_dir_all(&directory).expect("the directory is writable");
     fs::write(&draft, text).and_then(|()| fs::rename(draft, directory.join("all.yaml"))).expect("a written file");
     MemberSource::Manifests(directory)
@@ -50,7 +51,8 @@ fn run(namespace: &NetworkNamespace, signpost: &Signpost, line: &str) -> Result<
 
 #[test]
 fn each_failover_leaves_one_trace_that_survives_a_restart() {
-    let (namespace, directory) = (NetworkNamespace::new(), tempfile::tempdir().expect("a temporary directory"));
+    let namespace = NetworkNamespace::new();
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let root = directory.path();
     namespace.run("ip address add 104.16.0.0/16 dev lo");
     let start_balancer = |n: u8| start_backend(&namespace, root, &format!("balancer-{n}"), &format!("104.16.{n}.1:80"));

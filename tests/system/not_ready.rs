@@ -26,7 +26,8 @@ fn no_query_is_answered_before_the_default_wait_has_passed() {
     let server = DemoServer::spawn(demo, &[]);
     wait_for("the other clusters are synced", DEADLINE, || server.readyz_is("503", "cluster-4: not synced"));
     let missing = format!("x.other.{ZONE}");
-    let (external, internal) = (loopback(server.ports.external), loopback(server.ports.internal));
+    let external = loopback(server.ports.external);
+    let internal = loopback(server.ports.internal);
     let mut unanswered = 0;
     let first = loop {
         let answer = send_query_within(external, SERVICE, RecordType::A, SHORT_TIMEOUT);

@@ -34,7 +34,8 @@ fn count_answers(server: SocketAddr, sockets: &[UdpSocket], pairs: u16) -> usize
 
 #[test]
 fn the_limit_applies_to_one_socket_and_to_many_and_is_reported() {
-    let (namespace, manifests) = (NetworkNamespace::new(), tempfile::tempdir().expect("a temporary directory"));
+    let namespace = NetworkNamespace::new();
+    let manifests = tempfile::tempdir().expect("a temporary directory");
     namespace.run("ip route add local 104.16.0.0/16 dev lo");
     let setup = Setup::new(vec![MemberSource::Manifests(manifests.path().to_owned())]);
     let signpost = Signpost::spawn(&setup, Ports::fixed(), Some(&namespace));
@@ -50,7 +51,8 @@ fn the_limit_applies_to_one_socket_and_to_many_and_is_reported() {
     assert_eq!(count_answers(signpost.ports.external, &sockets("104.16.1.1", 1), LIMIT as u16 / 2), LIMIT / 2);
     assert!(!status().contains("rate limit"), "{}", status());
 
-    let (many, start) = (sockets("104.16.2.1", 128), Instant::now());
+    let many = sockets("104.16.2.1", 128);
+    let start = Instant::now();
     let answers = count_answers(signpost.ports.external, &many, 5_000);
     // The workers count only a sample of the responses until each of them has noticed the flood.
     let permitted = LIMIT as f64 * (3.0 + start.elapsed().as_secs_f64());

@@ -207,7 +207,8 @@ impl Drop for StopOnDrop<'_> {
 /// changing Service hangs.
 #[test]
 fn thirty_restarts_lose_no_query_and_give_no_outdated_answer() {
-    let (namespace, directory) = (NetworkNamespace::new(), tempfile::tempdir().expect("a temporary directory"));
+    let namespace = NetworkNamespace::new();
+    let directory = tempfile::tempdir().expect("a temporary directory");
     namespace.run("ip route add local 104.16.0.0/16 dev lo");
     let _backends = [1, 2]
         .map(|n| start_backend(&namespace, directory.path(), &format!("backend-{n}"), &format!("104.16.{n}.1:80")));
@@ -248,7 +249,8 @@ fn thirty_restarts_lose_no_query_and_give_no_outdated_answer() {
 /// Resolvers would keep a dead address for the TTL, even if only the first answer had it.
 #[test]
 fn a_load_balancer_that_died_after_the_last_change_of_objects_does_not_return() {
-    let (namespace, directory) = (NetworkNamespace::new(), tempfile::tempdir().expect("a temporary directory"));
+    let namespace = NetworkNamespace::new();
+    let directory = tempfile::tempdir().expect("a temporary directory");
     namespace.run("ip route add local 104.16.0.0/16 dev lo");
     let _working = start_backend(&namespace, directory.path(), "backend", &format!("{WORKING}:80"));
     namespace.enter(|| {
@@ -276,7 +278,8 @@ fn a_load_balancer_that_died_after_the_last_change_of_objects_does_not_return() 
 
 #[test]
 fn a_reload_restarts_listeners_on_the_sockets_of_systemd_but_cannot_abandon_them() {
-    let (namespace, directory) = (NetworkNamespace::new(), tempfile::tempdir().expect("a temporary directory"));
+    let namespace = NetworkNamespace::new();
+    let directory = tempfile::tempdir().expect("a temporary directory");
     namespace.enter(|| {
         let source = manifests(directory.path().join("cluster"), &service("web", "TCP", WORKING));
         let signpost = activate(setup(directory.path(), vec![source], ""), &namespace);

@@ -25,7 +25,8 @@ fn a_kill_while_writing_leaves_complete_snapshots() {
         files.filter(|file| file.file_name().to_string_lossy().ends_with(".draft")).count()
     };
     for _ in 0..6 {
-        let (before, signpost) = (drafts(), federation.start());
+        let before = drafts();
+        let signpost = federation.start();
         // The program writes snapshots soon after the first lists. The loop has no pause, because this takes
         // little time.
         let end = Instant::now() + DEADLINE;
@@ -51,7 +52,8 @@ fn a_kill_while_writing_leaves_complete_snapshots() {
 fn a_full_disk_keeps_the_old_snapshots() {
     let mut federation = ThreeClusters::with_services();
     federation.write_snapshots();
-    let (state, good) = (federation.state_directory(), fs::read(federation.snapshot(1)).expect("the file exists"));
+    let state = federation.state_directory();
+    let good = fs::read(federation.snapshot(1)).expect("the file exists");
     // The new file system holds the old snapshot and has no room for another one. It is only visible in the
     // program's mount namespace.
     let script = format!(

@@ -43,8 +43,11 @@ fn manifests(cluster: usize) -> String {
     const UNPROBED: &str = "signpost.dev/probe: none";
     let mut text = String::new();
     for n in 0..PLAIN {
-        let (namespace, name, last) = (NAMESPACES[n % NAMESPACES.len()], format!("service-{n}"), n % 250 + 1);
-        let (inside, outside) = (format!("{}.{last}", n / 250 + 1), format!("{}.{}.{last}", 16 + cluster, n / 250));
+        let namespace = NAMESPACES[n % NAMESPACES.len()];
+        let name = format!("service-{n}");
+        let last = n % 250 + 1;
+        let inside = format!("{}.{last}", n / 250 + 1);
+        let outside = format!("{}.{}.{last}", 16 + cluster, n / 250);
         text += &service(cluster, namespace, &name, &inside, &outside, UNPROBED);
     }
     let load = if cluster == 1 { "signpost.dev/load: '0.82'" } else { "" };

@@ -43,7 +43,8 @@ struct TrafficTestBed {
 
 impl TrafficTestBed {
     fn start((clusters, zone_settings): (String, String)) -> TrafficTestBed {
-        let (namespace, directory) = (NetworkNamespace::new(), tempfile::tempdir().expect("a temporary folder"));
+        let namespace = NetworkNamespace::new();
+        let directory = tempfile::tempdir().expect("a temporary folder");
         let source = |(cluster, address, names): (&str, &str, &[&str])| {
             let service = |name: &&str| {
                 format!(
@@ -69,7 +70,8 @@ impl TrafficTestBed {
         };
         let networks = [("80.0.0.0/24", 0), ("80.0.1.0/25", 1), ("80.0.1.128/25", 0), ("80.0.2.0/24", 1)];
         let networks = networks.map(|(net, value)| (net.parse().expect("a prefix"), value));
-        let (database, state) = (directory.path().join("countries.mmdb"), directory.path().join("state"));
+        let database = directory.path().join("countries.mmdb");
+        let state = directory.path().join("state");
         fs::write(&database, mmdb_writer::write(&[codes("DE", "EU"), codes("US", "NA")], &networks))
             .expect("a new file");
         setup.zone_settings = zone_settings;
@@ -277,7 +279,8 @@ fn a_fence_holds_through_a_resolver_that_caches_by_client_subnet() {
          stub-zone:\n  name: {ZONE}\n  stub-addr: 127.0.0.1@{}\n",
         test.signpost.ports.external.port()
     );
-    let (berlin, oregon) = (Ok(sorted_addresses(&[BERLIN])), Ok(sorted_addresses(&[OREGON])));
+    let berlin = Ok(sorted_addresses(&[BERLIN]));
+    let oregon = Ok(sorted_addresses(&[OREGON]));
     let start_resolver = |test: &TrafficTestBed| {
         DnsServer::start_in(&test.namespace, &DnsServerConfig::Unbound { text: &text }, "127.0.0.1")
     };

@@ -31,7 +31,8 @@ fn run(server: &EncryptedServer, command: &str) -> Result<String, String> {
 
 /// Starts CoreDNS with the certificate `own`. Returns it with its address.
 fn start_coredns(server: &EncryptedServer, transport: &str, own: &str) -> (DnsServer, SocketAddr) {
-    let (port, files) = (free_port(), server.path("first").display().to_string());
+    let port = free_port();
+    let files = server.path("first").display().to_string();
     let text = format!(
         "{ZONE}:{port} {{\n bind 127.0.0.1\n errors\n forward . {transport}://{} {{\n  \
          tls {files}/{own}.crt {files}/{own}.key {files}/ca.crt\n  tls_servername {SERVER_NAME}\n }}\n}}\n",
@@ -167,7 +168,8 @@ fn powerdns_recursor_loses_no_query_of_a_burst_over_tls() {
     });
     // The pause replaces a long round trip, during which the resolver opens one connection for each query.
     signpost.signal(Signal::STOP);
-    let (socket, mut ids) = (sandbox.namespace.enter(|| UdpSocket::bind(loopback(0))).unwrap(), 0_u16..);
+    let socket = sandbox.namespace.enter(|| UdpSocket::bind(loopback(0))).unwrap();
+    let mut ids = 0_u16..;
     socket.set_read_timeout(Some(sandbox::DEADLINE)).and_then(|()| socket.connect(loopback(53))).unwrap();
     // A busy resolver drops some queries.
     wait_for("the connections", sandbox::DEADLINE, || {
@@ -198,7 +200,8 @@ fn powerdns_recursor_loses_no_query_of_a_burst_over_tls() {
 fn dnsdist_passes_on_its_clients_over_tls_and_https() {
     let server = start_behind("127.0.0.1");
     for (transport, option) in [("tls", ""), ("https", "dohPath = '/dns-query'")] {
-        let (address, directory) = (loopback(free_port()), &server.path("first"));
+        let address = loopback(free_port());
+        let directory = &server.path("first");
         let config = format!(
             "setSecurityPollSuffix('')\nsetMaxTCPClientThreads(1)\nsetLocal('{address}')\n\
              newServer({{address = '{}', useProxyProtocol = true, checkName = '{ZONE}.', checkType = 'SOA', mustResolve = true, \

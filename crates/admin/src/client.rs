@@ -37,7 +37,8 @@ pub async fn get(address: SocketAddr, target: &str, max_bytes: usize) -> Result<
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
     let (head, body) = in_time(sender.send_request(request)).await??.into_parts();
-    let (mut body, mut bytes) = (Limited::new(body, max_bytes), Vec::new());
+    let mut body = Limited::new(body, max_bytes);
+    let mut bytes = Vec::new();
     while let Some(frame) = in_time(body.frame()).await? {
         bytes.extend_from_slice(&frame.map_err(ClientError::Incomplete)?.into_data().unwrap_or_default());
     }

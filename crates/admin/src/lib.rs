@@ -145,7 +145,8 @@ mod tests {
     fn health_endpoints_respond_while_all_other_threads_are_busy() {
         let main = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
         let gate = Arc::new(Gate::default());
-        let (on_main, on_own) = (gate.clone(), gate.clone());
+        let on_main = gate.clone();
+        let on_own = gate.clone();
         let handle = main.handle().clone();
         let router = Router::new()
             .route("/livez", get(|| async { "ok" }))
@@ -161,7 +162,8 @@ mod tests {
             )
             .route("/compute", get(move || compute(move || on_own.pass())));
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
+        let address = listener.local_addr().unwrap();
+        let stop = CancellationToken::new();
         let end = start(listener, router, AdminLimits::default(), stop.clone()).unwrap();
 
         let mut slow = vec![request(address, "/main")];

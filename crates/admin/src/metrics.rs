@@ -32,14 +32,16 @@ pub fn metrics_response(text: MetricsText) -> Response {
 }
 
 fn counter((labels, value): (LabelValues, f64)) -> Metric {
-    let (mut metric, mut counter) = (labelled(labels), Counter::default());
+    let mut metric = labelled(labels);
+    let mut counter = Counter::default();
     counter.set_value(value);
     metric.set_counter(counter);
     metric
 }
 
 fn gauge((labels, value): (LabelValues, f64)) -> Metric {
-    let (mut metric, mut gauge) = (labelled(labels), Gauge::default());
+    let mut metric = labelled(labels);
+    let mut gauge = Gauge::default();
     gauge.set_value(value);
     metric.set_gauge(gauge);
     metric
@@ -52,7 +54,8 @@ fn histogram((labels, value): (LabelValues, Distribution)) -> Metric {
         bucket.set_cumulative_count(count);
         bucket
     });
-    let (mut metric, mut histogram) = (labelled(labels), Histogram::default());
+    let mut metric = labelled(labels);
+    let mut histogram = Histogram::default();
     histogram.set_bucket(buckets.collect());
     histogram.set_sample_count(value.count);
     histogram.set_sample_sum(value.sum.as_secs_f64());

@@ -290,7 +290,8 @@ impl Responder {
         }
         // The full path only draws for a positive answer, and both paths must use the same random numbers.
         let mut random = self.random.clone();
-        let (entry, cookie) = (entry.draw_share_entry(&mut random), slot.cookie(buffer));
+        let entry = entry.draw_share_entry(&mut random);
+        let cookie = slot.cookie(buffer);
         let client_context = || table.client_context(view, || slot.client_address());
         let answer = slot.fast_answer(table.zone_at(slot.zone));
         let (length, rcode) = if entry.has_uniform_gateways() {
@@ -328,7 +329,8 @@ impl Responder {
         let Client { address, policy, .. } = &slot.client;
         let view = table.view(policy.view, address, slot.plain.subnet().is_some());
         let client_context = || table.client_context(view, || slot.client_address());
-        let (answer, random) = (slot.fast_answer(zone), &mut self.random);
+        let answer = slot.fast_answer(zone);
+        let random = &mut self.random;
         let (length, rcode) = answer.answer_gateways(table, client_context, entry, buffer, random)?;
         let has_valid_cookie = self.finish_cookie(index, table, cookie, buffer, length);
         Some(ResponseAction::send(length, rcode, view, has_valid_cookie))

@@ -273,7 +273,8 @@ impl Control {
         service: Option<&FederatedKey>,
         text: impl Into<String>,
     ) {
-        let (cluster, service) = (Some(self.cluster_name(cluster).clone()), service.cloned());
+        let cluster = Some(self.cluster_name(cluster).clone());
+        let service = service.cloned();
         self.actions.push(Action::Notify(Change { kind, cluster, service, text: text.into() }));
     }
 
@@ -352,7 +353,8 @@ impl Control {
     }
 
     fn apply_load(&mut self, cluster: ClusterId, update: Update) {
-        let (limit, kind) = (self.config().limits.objects_per_cluster as usize, update.kind());
+        let limit = self.config().limits.objects_per_cluster as usize;
+        let kind = update.kind();
         let LoadReportChanges { changed_subjects, exceeded_limit } =
             self.overrides.load_reports.apply(cluster, update, &mut self.overrides.loads, limit, self.now);
         self.apply_shedding_changes(changed_subjects);
@@ -421,7 +423,8 @@ impl Control {
             }
             Update::Apply(object) if object.kind().spec().requirement == Requirement::Hosts => {
                 // Controllers often write parts of the status that Signpost does not use.
-                let (kind, key) = (object.kind(), object.key());
+                let kind = object.kind();
+                let key = object.key();
                 if self.index.host_object(cluster, kind, &key).as_ref() != Some(object) {
                     self.notify(
                         ChangeKind::Service,
@@ -449,7 +452,8 @@ impl Control {
                 continue;
             }
             let config = self.publisher.config();
-            let (name, limits) = (&config.cluster(cluster).name, &config.limits);
+            let name = &config.cluster(cluster).name;
+            let limits = &config.limits;
             match exceeded {
                 LimitExceeded::Objects(kind) => warn!(
                     cluster = %name,
@@ -576,7 +580,8 @@ impl Control {
     fn restore(&mut self, cluster: ClusterId, snapshot: RestoredCluster) {
         let RestoredCluster { written, hostnames, objects, overdue, health, waits } = snapshot;
         self.restore_health(cluster, health);
-        let (name, clock) = (self.cluster_name(cluster).clone(), self.clock());
+        let name = self.cluster_name(cluster).clone();
+        let clock = self.clock();
         self.overrides.waits.restore(&name, waits, self.now, clock);
         if self.config().cluster(cluster).source.has_addresses() {
             return;
@@ -860,7 +865,8 @@ impl Control {
         self.actions.extend(config.clusters_with_ids().map(|(id, _)| Action::SaveSnapshot(id)));
         self.limit_warnings.clear();
 
-        let (old, now) = (self.config().clone(), self.now);
+        let old = self.config().clone();
+        let now = self.now;
         let was_synced = |name: &Label| old.find_cluster(name).is_some_and(|(id, _)| self.index.is_synced(id));
         self.unsynced.reconfigure(&config, was_synced, now);
         let mut index = new_index(&config).with_hash_seed(self.environment.hash_seed);
@@ -893,7 +899,8 @@ impl Control {
     /// Carries a cluster's state over to the new `config`, in which it has this `id`, and returns that state. Its objects
     /// move to the new `index`, unless `config` excludes some of them; then none move.
     fn move_cluster(&mut self, config: &Config, id: ClusterId, index: &mut Index) -> TrackedCluster {
-        let (old, cluster) = (self.publisher.config(), config.cluster(id));
+        let old = self.publisher.config();
+        let cluster = config.cluster(id);
         let mut state = TrackedCluster::default();
         if let Some((old_id, old_cluster)) = old.find_cluster(&cluster.name) {
             state = std::mem::take(&mut self.clusters[old_id.index()]);
@@ -1041,7 +1048,8 @@ impl Control {
     /// Returns the current reasons why the state machine ignores or distrusts data of a whole cluster.
     pub fn cluster_notes(&self, cluster: ClusterId) -> Vec<Reason> {
         let limits = &self.config().limits;
-        let (mut reasons, mut services) = (Vec::new(), Vec::new());
+        let mut reasons = Vec::new();
+        let mut services = Vec::new();
         for exceeded in self.index.exceeded_limits(cluster) {
             match exceeded {
                 LimitExceeded::Objects(kind) => {

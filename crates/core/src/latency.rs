@@ -76,7 +76,8 @@ impl LatencyTracker {
         }
         for (cluster, mut times) in by_cluster {
             times.sort_unstable();
-            let (known, window) = (self.between.pairs.get(&(own, cluster)), self.windows.entry(cluster).or_default());
+            let known = self.between.pairs.get(&(own, cluster));
+            let window = self.windows.entry(cluster).or_default();
             if let Some(new) = window.add(times[times.len() / 2], known.copied(), seconds(now)) {
                 self.set_cluster_time((own, cluster), new);
             }
@@ -89,7 +90,8 @@ impl LatencyTracker {
 
     /// Applies a report that a running instance has written to the API server of `from`.
     pub fn apply_report(&mut self, from: ClusterId, report: &LatencyReport, now: Moment) {
-        let (config, now) = (self.config.clone(), seconds(now));
+        let config = self.config.clone();
+        let now = seconds(now);
         let merged = |known: Option<Measurement>, new| known.map_or(new, |known| known.merge(new));
         for (name, &(time, age)) in report.clusters.iter().filter(|_| config.measures_clusters()) {
             let pair = config.find_cluster(name).map(|(to, _)| (from, to)).filter(|(_, to)| *to != from);
@@ -112,7 +114,8 @@ impl LatencyTracker {
     pub fn tick(&mut self, moment: Moment) -> Option<LatencyReport> {
         self.next_deadline().filter(|at| *at <= moment)?;
         self.next_tick = moment + TICK;
-        let (now, before) = (seconds(moment), self.between.pairs.len());
+        let now = seconds(moment);
+        let before = self.between.pairs.len();
         self.between.pairs.retain(|_, known| now - known.confirmed < clusters::LIFETIME);
         self.has_new_cluster_times |= self.between.pairs.len() < before;
         Some(self.report(self.config.own_cluster?, now))

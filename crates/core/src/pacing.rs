@@ -79,7 +79,8 @@ mod tests {
         // Long enough to read the clock several times.
         let items: Vec<u32> = (0..5 * STEPS_PER_CHECK).map(|n| n.wrapping_mul(0x9e37_79b1)).collect();
         assert_eq!(paced(&items).copied().collect::<Vec<_>>(), items);
-        let (mut sorted, mut paced_sorted) = (items.clone(), items);
+        let mut sorted = items.clone();
+        let mut paced_sorted = items;
         sorted.sort();
         sort_paced(&mut paced_sorted, Ord::cmp);
         assert_eq!(paced_sorted, sorted);

@@ -94,9 +94,11 @@ mod tests {
 
     #[test]
     fn small_draws_equal_normal_draws() {
-        let (mut small_source, mut normal_source) = (Random::new(9), Random::new(9));
+        let mut small_source = Random::new(9);
+        let mut normal_source = Random::new(9);
         for _ in 0..1_000 {
-            let (mut small, mut normal) = (SmallDraws::new(&mut small_source), Draws::new(&mut normal_source));
+            let mut small = SmallDraws::new(&mut small_source);
+            let mut normal = Draws::new(&mut normal_source);
             // Largest number of draws for a uniform service.
             (1..=MAX_UNIFORM_CANDIDATES as u32).rev().for_each(|n| assert_eq!(small.below(n), normal.below(n)));
         }

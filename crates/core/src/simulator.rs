@@ -146,7 +146,8 @@ impl Simulation {
         for (cluster, n) in regular.chain((0..plan.additional).map(|n| (0, per_cluster + n))) {
             let address = IpAddr::V4(Ipv4Addr::new(104, 16, cluster as u8, n as u8));
             let port = if n < plan.addresses { SERVICE_PORT } else { OTHER_PORT };
-            let (name, host) = (names[cluster].clone(), BalancerHost::Ip(address));
+            let name = names[cluster].clone();
+            let host = BalancerHost::Ip(address);
             let probed = ProbedAddress { cluster: name, host, port, service: None };
             targets.push((cluster, probed, Probe { address, port, spec: None }));
         }

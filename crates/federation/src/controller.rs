@@ -783,7 +783,8 @@ impl Controller {
 
     /// Returns the variant, without replicas, that the object `key` needs in the member `name`.
     fn current_variant(&self, now: Timestamp, name: &str, key: &ObjectRef) -> Option<Variant> {
-        let (federated, progress) = (self.federated.get(key)?, self.clusters.get(name)?.progress.get(key));
+        let federated = self.federated.get(key)?;
+        let progress = self.clusters.get(name)?.progress.get(key);
         Some(self.variant(
             &MemberCopy { now, name, progress, federated, assignment: &self.assignment(federated).ok()? },
             None,
@@ -823,7 +824,8 @@ impl Controller {
             }
             Step::Send { request, reverts, reason_to_keep } => match failure {
                 Some(failure) if failure.retry_at > now => {
-                    let (state, at) = (failure_state(failure), failure.retry_at);
+                    let state = failure_state(failure);
+                    let at = failure.retry_at;
                     self.clusters.get_mut(name)?.queue.push_at(key, at);
                     (state, None)
                 }
@@ -899,7 +901,8 @@ impl Controller {
     /// Queues the object `key` in the member `name` for the times at which its next step can change without an event.
     fn schedule_again(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef) -> Option<()> {
         if key.kind == Kind::Namespace {
-            let (cluster, delay) = (self.clusters.get_mut(name)?, self.settings.dead_after);
+            let cluster = self.clusters.get_mut(name)?;
+            let delay = self.settings.dead_after;
             if let Some(progress) = cluster.progress.get_mut(key) {
                 progress.content = None;
             }
@@ -1260,7 +1263,8 @@ impl Controller {
     }
 
     fn status_step(&self, now: Timestamp, federated: &FederatedObject) -> Option<FederationRequest> {
-        let (key, assignment) = (&federated.key, self.assignment(federated));
+        let key = &federated.key;
+        let assignment = self.assignment(federated);
         let is_propagated = assignment.as_ref().is_ok_and(|assignment| !assignment.clusters.is_empty());
         let mut annotations = self.layout_annotations(now, federated);
         annotations.extend(
@@ -1284,7 +1288,8 @@ impl Controller {
 
     /// Returns the state of the object in each cluster that should have it, runs its pods, or has a problem with it.
     fn cluster_reports<'a>(&'a self, federated: &'a FederatedObject) -> Vec<CopyReport<'a>> {
-        let (key, assignment) = (&federated.key, self.assignment(federated).ok());
+        let key = &federated.key;
+        let assignment = self.assignment(federated).ok();
         let is_member = |name: &str| self.clusters.contains_key(name);
         let mut unknown: Vec<&str> =
             federated.placement.iter().flat_map(|one| one.unknown_clusters(is_member)).collect();
@@ -1499,7 +1504,8 @@ impl Controller {
                         MemberRequest::FindForeignObjects => ("delete", "if the namespace is empty".to_owned()),
                     },
                 };
-                let (cluster, object) = (name.to_string(), key.to_string());
+                let cluster = name.to_string();
+                let object = key.to_string();
                 changes.push(PlannedChange { cluster, object, action: action.to_owned(), detail });
             }
         }

@@ -112,14 +112,16 @@ impl NamespaceLayout {
         exists: impl Fn(&ObjectRef) -> bool,
         clusters: &[LayoutCluster],
     ) -> NamespaceLayout {
-        let (key, defaults) = (&namespace.key, placement(namespace));
+        let key = &namespace.key;
+        let defaults = placement(namespace);
         let is_copied = |one: &&FederatedObject| !placement(one).is_local && !defaults.is_local;
         let objects: Vec<&FederatedObject> = objects.iter().copied().filter(is_copied).collect();
         let is_each = defaults.spread.as_ref().is_some_and(|spread| spread.is_each);
         let followers: Vec<_> =
             objects.iter().copied().filter(|one| !is_each && !placement(one).is_explicit()).collect();
         let (order, unconfirmed) = order(namespace, &followers, clusters);
-        let (services, autoscaled) = (Services::new(&objects), autoscaled(&objects));
+        let services = Services::new(&objects);
+        let autoscaled = autoscaled(&objects);
         let replicas = |one: &FederatedObject| autoscaled.get(&one.key).map(|one| one.replicas).or(one.replicas);
         let limits =
             followers.iter().filter_map(|one| Some((width_limit(one, replicas(one), &services, &exists)?, &one.key)));
@@ -188,7 +190,8 @@ impl NamespaceLayout {
         object: &'a FederatedObject,
         clusters: impl Iterator<Item = LayoutCluster<'c>>,
     ) -> Assignment<'a> {
-        let (own, kind) = (placement(object), object.key.kind);
+        let own = placement(object);
+        let kind = object.key.kind;
         if self.defaults.is_local && !defect!(LocalObjectCopied) {
             return Assignment::default();
         }
@@ -456,7 +459,8 @@ fn autoscaled(objects: &[&FederatedObject]) -> BTreeMap<ObjectRef, Autoscaled> {
     let replicas: BTreeMap<&ObjectRef, u32> =
         objects.iter().filter_map(|one| Some((&one.key, one.replicas?))).collect();
     let targets = objects.iter().filter_map(|autoscaler| {
-        let (minimum, target) = (autoscaler.min_replicas?, autoscaler.dependencies.first()?);
+        let minimum = autoscaler.min_replicas?;
+        let target = autoscaler.dependencies.first()?;
         // 0 replicas switch a HorizontalPodAutoscaler off.
         let replicas = *replicas.get(target).filter(|count| **count > 0 || autoscaler.key.kind.is_scaled_object())?;
         Some((target.clone(), Autoscaled { minimum, replicas: replicas.max(minimum).max(1) }))

@@ -34,7 +34,8 @@ const CLUSTER_SECRET_LABEL: &str = "signpost.dev/cluster";
 pub fn read_federated<'a>(kind: Kind, object: impl IntoJson<'a>, own_namespaces: &[&str]) -> Option<FederatedObject> {
     let object = object.into_json();
     let key = ObjectRef::of(kind, &object)?;
-    let (metadata, spec) = (object.get("metadata"), object.get("spec"));
+    let metadata = object.get("metadata");
+    let spec = object.get("spec");
     let annotations = metadata.get("annotations");
     let finalizers = metadata.get("finalizers").as_array().unwrap_or_default();
     let finalizers: Vec<String> = finalizers.iter().filter_map(|f| f.as_str().map(str::to_owned)).collect();
@@ -42,7 +43,8 @@ pub fn read_federated<'a>(kind: Kind, object: impl IntoJson<'a>, own_namespaces:
     let needs_change = |name: &str| name == FINALIZER || is_deleted && CASCADE_FINALIZERS.contains(&name);
     let uid = text(metadata.get("uid"))?;
     let is_kept = annotations.get(PROPAGATE_ANNOTATION).as_str() == Some("false");
-    let (is_system, omission) = (is_system_object(&key, &object, own_namespaces), omission(&key, &object));
+    let is_system = is_system_object(&key, &object, own_namespaces);
+    let omission = omission(&key, &object);
     let is_copied = !is_system && omission.is_none();
     let omission = omission.filter(|_| !is_system && !is_kept && ownership::is_from_user(&object));
     // The annotation of a Namespace such as kube-system applies to the omitted objects in it.
@@ -114,7 +116,8 @@ fn pod_labels(kind: Kind, object: &Json<'_>) -> ObjectLabels {
 
 /// Returns [`FederatedObject::dependencies`] and [`FederatedObject::optional_dependencies`].
 fn dependencies(key: &ObjectRef, object: &Json<'_>) -> [Vec<ObjectRef>; 2] {
-    let (mut found, spec) = ([Vec::new(), Vec::new()], object.get("spec"));
+    let mut found = [Vec::new(), Vec::new()];
+    let spec = object.get("spec");
     if let Some(path) = key.kind.pod_template_path() {
         let pod = path.split('/').skip(1).fold(object, |value, field| value.get(field));
         find_references(pod.get("spec"), &key.namespace, &mut found);
@@ -174,11 +177,13 @@ fn texts<'a>(map: &'a Json<'a>) -> impl Iterator<Item = (&'a str, &'a str)> {
 /// Formats a workload's `spec.selector` for the query parameter `labelSelector`, such as `app=cart,tier in (a,b)`.
 fn pod_selector(selector: &Json<'_>) -> String {
     let text = |value: &Json<'_>| value.as_str().unwrap_or_default().to_owned();
-    let (labels, expressions) = (selector.get("matchLabels"), selector.get("matchExpressions"));
+    let labels = selector.get("matchLabels");
+    let expressions = selector.get("matchExpressions");
     let labels = if labels.is_null() && expressions.is_null() { selector } else { labels };
     let labels = labels.as_object().into_iter().flat_map(ObjectAsVec::iter);
     let expressions = expressions.as_array().unwrap_or_default().iter().map(|expression| {
-        let (key, values) = (text(expression.get("key")), expression.get("values").as_array().unwrap_or_default());
+        let key = text(expression.get("key"));
+        let values = expression.get("values").as_array().unwrap_or_default();
         let values = values.iter().map(text).collect::<Vec<_>>().join(",");
         match expression.get("operator").as_str() {
             Some("In") => format!("{key} in ({values})"),
@@ -239,7 +244,8 @@ pub fn read_member<'a>(kind: Kind, object: impl IntoJson<'a>) -> Option<MemberOb
     if is_derived && !ownership::has_manager(object, FIELD_MANAGER) {
         return None;
     }
-    let (metadata, spec) = (object.get("metadata"), object.get("spec"));
+    let metadata = object.get("metadata");
+    let spec = object.get("spec");
     let user_metadata = user_metadata(metadata);
     let content: BTreeMap<&str, &Json<'_>> =
         content_fields(kind, object).chain([("metadata", &user_metadata)]).collect();
@@ -295,7 +301,8 @@ fn read_status(kind: Kind, object: &Json<'_>) -> MemberStatus {
         ready_replicas,
         available_replicas,
         text: (status.is_object() && kind.has_copied_status()).then(|| {
-            let (mut status, generation) = (Value::from(status), Value::from(generation));
+            let mut status = Value::from(status);
+            let generation = Value::from(generation);
             for_each_observed_generation(&mut status, &mut |observed| *observed = (*observed == generation).into());
             status.to_string().into()
         }),
@@ -309,7 +316,8 @@ fn read_status(kind: Kind, object: &Json<'_>) -> MemberStatus {
 fn read_balancers(kind: Kind, object: &Json<'_>) -> Vec<Balancer> {
     /// Maximum number of addresses, and of ports, of one object.
     const MAX: usize = 4;
-    let (spec, status) = (object.get("spec"), object.get("status"));
+    let spec = object.get("spec");
+    let status = object.get("status");
     let tcp_ports = |list: &Json<'_>| -> Vec<u16> {
         let tcp = elements(list).filter(|port| !matches!(port.get("protocol").as_str(), Some("UDP" | "SCTP")));
         tcp.filter_map(|port| port.get("port").as_u64()?.try_into().ok()).take(MAX).collect()

@@ -135,7 +135,8 @@ mod tests {
 
     #[test]
     fn the_budget_holds_for_the_sum_of_all_clusters() {
-        let (one, default) = (budget(json!(1), json!(0)), budget(json!("25%"), json!("25%")));
+        let one = budget(json!(1), json!(0));
+        let default = budget(json!("25%"), json!("25%"));
         // Budget, clusters, and the indexes of those that get the new template.
         let cases: [(Budget, &str, &[usize]); 12] = [
             (one, "old 1/1, old 1/1", &[0]),

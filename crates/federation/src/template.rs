@@ -287,8 +287,8 @@ fn prevent_deletions(kind: Kind, content: &mut Value) {
 /// Removes the fields that each cluster sets for itself. Services have their own function, [`service_spec`].
 fn remove_local_fields(kind: Kind, content: &mut Value) {
     let is_token = content["type"] == "kubernetes.io/service-account-token";
-    let (is_aggregated, has_own_selector) =
-        (!content["aggregationRule"].is_null(), content["spec"]["manualSelector"] == true);
+    let is_aggregated = !content["aggregationRule"].is_null();
+    let has_own_selector = content["spec"]["manualSelector"] == true;
     let mut remove = |path: &str, names: &[&str]| {
         if let Some(fields) = content.pointer_mut(path).and_then(Value::as_object_mut) {
             fields.retain(|name, _| !names.contains(&name.as_str()));

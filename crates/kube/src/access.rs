@@ -96,7 +96,8 @@ async fn load_kubeconfig(
     file: Option<&Path>,
     context: Option<&str>,
 ) -> Result<LoadedAccess, AccessError> {
-    let (kubeconfig, cluster) = (read_kubeconfig(file), cluster.to_owned());
+    let kubeconfig = read_kubeconfig(file);
+    let cluster = cluster.to_owned();
     let file = file.map_or_else(user_kubeconfigs, Path::to_owned);
     let kubeconfig = kubeconfig.map_err(|error| {
         let problem = match &error {

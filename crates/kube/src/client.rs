@@ -143,7 +143,8 @@ impl ApiClient {
     /// Builds an HTTP client from the credentials in `loaded`. The outer error means that these settings are unusable. The
     /// inner error means that the kubeconfig's `auth-provider` command failed or hangs, so a retry may succeed.
     async fn build_client(&self, loaded: LoadedAccess) -> Result<Result<kube::Client, String>, AccessError> {
-        let (LoadedAccess { mut config, to_error }, timing) = (loaded, self.timing);
+        let LoadedAccess { mut config, to_error } = loaded;
+        let timing = self.timing;
         config.connect_timeout = Some(timing.request_timeout);
         config.write_timeout = Some(timing.request_timeout);
         config.read_timeout = Some(timing.read_timeout);
@@ -257,7 +258,8 @@ impl ApiClient {
     ) -> Result<String, ApiError> {
         let deadline = Instant::now() + self.timing.list_timeout;
         let expected = format!("{}List of {}", collection.kind, collection.api_version);
-        let (mut token, mut version) = (None, None);
+        let mut token = None;
+        let mut version = None;
         loop {
             let head = self.list_page(collection, page_size, token.clone(), deadline, &mut each).await?;
             // A misconfigured proxy can respond with status 200 and another list.

@@ -327,7 +327,8 @@ mod tests {
 
     #[test]
     fn a_candidate_waits_until_the_lease_is_unchanged_for_its_duration() {
-        let (start, mut election) = (Instant::now(), Election::new("b"));
+        let start = Instant::now();
+        let mut election = Election::new("b");
         let at = |seconds| start + Duration::from_secs(seconds);
         assert!(!election.observe(at(0), Some(&lease("a", 1))));
         assert!(!election.observe(at(14), Some(&lease("a", 2))));
@@ -345,7 +346,8 @@ mod tests {
 
     #[test]
     fn the_holder_of_a_deleted_lease_may_still_lead() {
-        let (start, mut election) = (Instant::now(), Election::new("b"));
+        let start = Instant::now();
+        let mut election = Election::new("b");
         assert!(!election.observe(start, Some(&lease("a", 1))));
         assert!(!election.observe(start + Duration::from_secs(5), None));
         assert!(election.observe(start + LEASE_DURATION, None));
@@ -353,7 +355,9 @@ mod tests {
 
     #[test]
     fn a_leader_stops_before_a_candidate_can_start() {
-        let (start, mut leader, mut candidate) = (Instant::now(), Election::new("a"), Election::new("b"));
+        let start = Instant::now();
+        let mut leader = Election::new("a");
+        let mut candidate = Election::new("b");
         leader.renewed(start);
         let renewed = lease(&leader.own_name, 1);
         // The candidate reads the Lease at the earliest possible time.
@@ -367,7 +371,8 @@ mod tests {
 
     #[test]
     fn another_holder_ends_the_leadership_at_once() {
-        let (start, mut election) = (Instant::now(), Election::new("a"));
+        let start = Instant::now();
+        let mut election = Election::new("a");
         election.renewed(start);
         assert!(election.leader_until(start).is_some());
         assert!(!election.observe(start, Some(&lease("b", 2))));
@@ -376,14 +381,17 @@ mod tests {
 
     #[test]
     fn a_process_does_not_take_over_from_its_predecessor_with_the_same_identity() {
-        let (old, mut new) = (Election::new("a"), Election::new("a"));
+        let old = Election::new("a");
+        let mut new = Election::new("a");
         assert!(!new.observe(Instant::now(), Some(&lease(&old.own_name, 1))));
     }
 
     #[test]
     fn the_lease_moves_only_to_an_instance_with_fewer_gaps() {
         let with_gaps = |certain, possible| Election { gaps: DataGaps { certain, possible }, ..Election::new("a") };
-        let (mut leader, better, time) = (with_gaps(1, 1), with_gaps(0, 0), Timestamp::UNIX_EPOCH);
+        let mut leader = with_gaps(1, 1);
+        let better = with_gaps(0, 0);
+        let time = Timestamp::UNIX_EPOCH;
         let held = leader.claim("l", None, time);
         assert_eq!((leader.hand_over(&held, time), with_gaps(0, 1).request(held.clone())), (None, None));
         let requested = better.request(held).unwrap();

@@ -61,7 +61,8 @@ impl Expiry {
     /// Logs a warning if the credential should be replaced now. `cluster` names its API server.
     pub fn warn_if_near(&self, cluster: &str) {
         if self.is_near {
-            let (credential, at) = (self.credential, self.at);
+            let credential = self.credential;
+            let at = self.at;
             tracing::warn!(%cluster, credential, %at, "credential for the API server expires, replace it");
         }
     }

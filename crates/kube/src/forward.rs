@@ -86,7 +86,8 @@ impl Forwarder {
             self.api.renew(session.generation, error).await;
             session = self.api.session().clone();
         }
-        let (generation, client) = (session.generation, session.client?);
+        let generation = session.generation;
+        let client = session.client?;
         if let Err(error) = self.confirm_identity(generation).await
             // A read gets its own status, such as 401, so that the caller does not take the API server for dead.
             && !(error.code().is_some() && request.method() == http::Method::GET)
@@ -106,7 +107,8 @@ impl Forwarder {
 
     /// Reports true once in each [`EXPIRY_INTERVAL`].
     fn is_expiry_check_due(&self) -> bool {
-        let (mut next, now) = (self.next_expiry_check.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let mut next = self.next_expiry_check.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
         (*next <= now).then(|| *next = now + EXPIRY_INTERVAL).is_some()
     }
 

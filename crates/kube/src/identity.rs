@@ -105,7 +105,8 @@ mod tests {
     fn a_uid_belongs_to_one_name_and_a_name_to_one_uid() {
         let identities = Arc::new(Identities::default());
         let identity = |name| ClusterIdentity::new(name, false, Arc::clone(&identities), None);
-        let (a, b) = (identity("a"), identity("b"));
+        let a = identity("a");
+        let b = identity("b");
         a.confirm("one").unwrap();
         a.confirm("one").unwrap();
         assert!(matches!(b.confirm("one"), Err(ApiError::DuplicateCluster { other, .. }) if other == "a"));
@@ -128,7 +129,9 @@ mod tests {
     fn a_configured_cluster_replaces_a_registered_owner() {
         let identities = Arc::new(Identities::default());
         let identity = |name, is_registered| ClusterIdentity::new(name, is_registered, Arc::clone(&identities), None);
-        let (impostor, other, configured) = (identity("impostor", true), identity("other", true), identity("a", false));
+        let impostor = identity("impostor", true);
+        let other = identity("other", true);
+        let configured = identity("a", false);
         impostor.confirm("one").unwrap();
         assert!(matches!(other.confirm("one"), Err(ApiError::DuplicateCluster { other, .. }) if other == "impostor"));
         configured.confirm("one").unwrap();

@@ -277,7 +277,9 @@ mod tests {
             (&protobuf_list(), true, Some("next".to_owned()), &["one", "", "three"]),
         ] {
             let whole = decode(vec![list], is_protobuf).await.unwrap();
-            let (api_version, kind, resource_version) = ("v1".into(), "ServiceList".into(), "42".into());
+            let api_version = "v1".into();
+            let kind = "ServiceList".into();
+            let resource_version = "42".into();
             assert_eq!(whole.0, ListHead { api_version, kind, resource_version, continue_token: token });
             assert_eq!(whole.1, objects);
             for at in 0..=list.len() {

@@ -188,7 +188,8 @@ impl<'a, S: ReflectorStore> Reflector<'a, S> {
     /// Lists the objects, and watches them until the next list is due.
     async fn list_and_watch(&mut self, relist_requests: &mut watch::Receiver<()>) {
         let Context { connection, store, .. } = self.context;
-        let (timing, first_scope) = (connection.api.timing(), self.scopes[0].id);
+        let timing = connection.api.timing();
+        let first_scope = self.scopes[0].id;
         connection.wait_while_throttled().await;
         let generation = connection.api.generation();
         if let Err(error) = self.list().await {
@@ -224,7 +225,8 @@ impl<'a, S: ReflectorStore> Reflector<'a, S> {
         // The first check is cheap and detects an unresponsive server early. The second one, after the list,
         // proves that the objects came from the right cluster.
         store.confirm_identity().await?;
-        let (mut list, mut versions) = (S::List::default(), Vec::new());
+        let mut list = S::List::default();
+        let mut versions = Vec::new();
         for index in 0..self.scopes.len() {
             let listed = self.list_scope(self.scopes[index].namespace, &mut list).await;
             versions.push(listed.inspect_err(|error| self.skips_pages |= error.reason() == ErrorReason::Gone)?);
@@ -306,7 +308,8 @@ impl<'a, S: ReflectorStore> Context<'a, S> {
     /// If a new connection or new credentials may help, the API client renews them. `generation` tells the client which of
     /// its connections the request used.
     async fn handle_error(&self, scope: usize, error: &ApiError, generation: u64) -> Duration {
-        let (connection, reason) = (self.connection, error.reason());
+        let connection = self.connection;
+        let reason = error.reason();
         connection.report(ReflectorActivity::Error(reason));
         let previous = self.last_error().replace(reason);
         self.store.report_error(error, previous == Some(reason));
@@ -369,11 +372,13 @@ impl<'a> WatchScope<'a> {
     /// Repeats watches until an error requires a new list. Returns this scope's ID, the error, and the number of the API
     /// client's session (connection and credentials) in which it occurred.
     async fn watch_until_lost(&mut self, context: &Context<'a, impl ReflectorStore>) -> (usize, ApiError, u64) {
-        let (connection, timing) = (context.connection, context.connection.api.timing());
+        let connection = context.connection;
+        let timing = context.connection.api.timing();
         let mut has_failed = false;
         loop {
             connection.wait_while_throttled().await;
-            let (start, generation) = (Instant::now(), connection.api.generation());
+            let start = Instant::now();
+            let generation = connection.api.generation();
             let mut progress = WatchProgress::Requested;
             let mut result = self.watch_once(context, &mut progress).await;
             if result.is_ok() && progress == WatchProgress::Opened {

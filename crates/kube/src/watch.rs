@@ -118,7 +118,8 @@ mod tests {
         );
         for (bytes, is_protobuf) in [(&frames.concat()[..], true), (lines.as_bytes(), false)] {
             for size in 1..=bytes.len() {
-                let (mut body, mut events) = (ResponseBody::from_chunks(bytes.chunks(size), is_protobuf), Vec::new());
+                let mut body = ResponseBody::from_chunks(bytes.chunks(size), is_protobuf);
+                let mut events = Vec::new();
                 while let Some((kind, object)) = next_event(&mut body).await.unwrap() {
                     events.push(format!("{kind:?} {}", str::from_utf8(object.bytes()).unwrap()));
                 }

@@ -9,7 +9,8 @@ use crate::repository;
 /// Returns the directory with the Node.js modules. It is filled from npm again when the lock file changed.
 pub fn modules() -> PathBuf {
     let root = repository();
-    let (source, directory) = (root.join("tests/page"), root.join("target/page"));
+    let source = root.join("tests/page");
+    let directory = root.join("target/page");
     fs::create_dir_all(&directory).expect("target is writable");
     // Several test programs need the modules, and only one of them may install them.
     let guard = File::open(&directory).expect("the directory exists");

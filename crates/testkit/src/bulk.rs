@@ -127,7 +127,8 @@ pub fn create_from(
 /// Waits until the API server's controller has processed the objects of a kind, or receives no more.
 fn wait_for_controller(cluster: &Cluster, queue: &str, objects: u32) -> Result<(), Box<dyn Error>> {
     let objects = f64::from(objects);
-    let (mut processed, mut since) = (0.0, Instant::now());
+    let mut processed = 0.0;
+    let mut since = Instant::now();
     loop {
         let metrics = cluster.try_kubectl(&["get", "--raw", "/metrics"])?;
         let sample = format!("workqueue_adds_total{{name=\"{queue}\"}} ");
@@ -222,7 +223,9 @@ fn namespace_entry(number: u32) -> Entry {
 pub fn service_entry(number: u32, ingress: Ipv4Addr) -> Entry {
     const APPLIED: &str = r#"{"f:metadata":{"f:labels":{"f:app":{}}},"f:spec":{"f:allocateLoadBalancerNodePorts":{},"f:ports":{"k:{\"port\":2379,\"protocol\":\"TCP\"}":{".":{},"f:name":{},"f:port":{}}},"f:selector":{},"f:type":{}}}"#;
     const UPDATED: &str = r#"{"f:status":{"f:loadBalancer":{"f:ingress":{}}}}"#;
-    let (name, namespace, ip) = (name(number), namespace(number), cluster_ip(number).to_string());
+    let name = name(number);
+    let namespace = namespace(number);
+    let ip = cluster_ip(number).to_string();
     let app = message(11, &[text_field(1, "app"), text_field(2, &name)].concat());
     let selector = message(2, &[text_field(1, "app"), text_field(2, &name)].concat());
     let created = number_field(1, CREATED_SECONDS);
@@ -264,7 +267,9 @@ pub fn service_entry(number: u32, ingress: Ipv4Addr) -> Entry {
 }
 
 pub fn slice_entry(number: u32, ready: bool) -> Entry {
-    let (name, namespace, slice) = (name(number), namespace(number), slice_name(number));
+    let name = name(number);
+    let namespace = namespace(number);
+    let slice = slice_name(number);
     let endpoints = endpoints(number, ready);
     let value = format!(
         r#"{{"kind":"EndpointSlice","apiVersion":"discovery.k8s.io/v1","metadata":{{"name":"{slice}","generateName":"{name}-","namespace":"{namespace}","uid":"00000000-0000-4000-8001-{number:012}","generation":1,"creationTimestamp":"{CREATED}","labels":{{"app":"{name}","endpointslice.kubernetes.io/managed-by":"endpointslice-controller.k8s.io","kubernetes.io/service-name":"{name}"}},"ownerReferences":[{{"apiVersion":"v1","kind":"Service","name":"{name}","uid":"00000000-0000-4000-8000-{number:012}","controller":true,"blockOwnerDeletion":true}}],"managedFields":[{{"manager":"kube-controller-manager","operation":"Update","apiVersion":"discovery.k8s.io/v1","time":"{CREATED}","fieldsType":"FieldsV1","fieldsV1":{{"f:addressType":{{}},"f:endpoints":{{}},"f:metadata":{{"f:generateName":{{}},"f:labels":{{".":{{}},"f:app":{{}},"f:endpointslice.kubernetes.io/managed-by":{{}},"f:kubernetes.io/service-name":{{}}}},"f:ownerReferences":{{".":{{}},"k:{{\"uid\":\"00000000-0000-4000-8000-{number:012}\"}}":{{}}}}}},"f:ports":{{}}}}}}]}},"addressType":"IPv4","endpoints":{endpoints},"ports":[{{"name":"client","protocol":"TCP","port":2379}}]}}"#
@@ -277,7 +282,8 @@ pub fn endpoints(number: u32, ready: bool) -> String {
     let endpoint = |index: u8| {
         let ip =
             Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 128, 0, 0)) + number * u32::from(ENDPOINTS) + u32::from(index));
-        let (name, namespace) = (name(number), namespace(number));
+        let name = name(number);
+        let namespace = namespace(number);
         format!(
             r#"{{"addresses":["{ip}"],"conditions":{{"ready":{ready},"serving":{ready},"terminating":false}},"targetRef":{{"kind":"Pod","namespace":"{namespace}","name":"{name}-6d5f8c7b9-q{index}wx2","uid":"00000000-0000-4000-900{index}-{number:012}"}},"nodeName":"node-{}","zone":"zone-{index}"}}"#,
             number % 1000
@@ -292,7 +298,9 @@ pub fn endpoints(number: u32, ready: bool) -> String {
 /// The API server also repairs an IPAddress object that is older than a minute if it has not yet processed
 /// the Service. This happens on slow machines, so the creation time is in the future.
 fn address_entry(number: u32) -> Entry {
-    let (name, namespace, ip) = (name(number), namespace(number), cluster_ip(number));
+    let name = name(number);
+    let namespace = namespace(number);
+    let ip = cluster_ip(number);
     let created = Timestamp::now() + ADDRESS_LEAD_TIME;
     let value = format!(
         r#"{{"kind":"IPAddress","apiVersion":"networking.k8s.io/v1","metadata":{{"name":"{ip}","uid":"00000000-0000-4000-8003-{number:012}","creationTimestamp":"{created:.0}","labels":{{"ipaddress.kubernetes.io/ip-family":"IPv4","ipaddress.kubernetes.io/managed-by":"ipallocator.k8s.io"}}}},"spec":{{"parentRef":{{"resource":"services","namespace":"{namespace}","name":"{name}"}}}}}}"#

@@ -111,7 +111,8 @@ impl Cluster {
 
     fn try_start(name: &str, controllers: Controllers, programs: Programs) -> Result<Cluster, String> {
         let directory = tempfile::tempdir().expect("the temporary directory is writable");
-        let (etcd_port, api_port) = (free_port(), free_port());
+        let etcd_port = free_port();
+        let api_port = free_port();
         write_credentials(directory.path(), name, api_port);
         let etcd = start_etcd(&programs, directory.path(), etcd_port);
         let api = start_api(&programs, directory.path(), etcd_port, api_port, controllers);

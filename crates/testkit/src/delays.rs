@@ -41,7 +41,9 @@ impl DelayedNetwork {
             site.run(&format!("ip address add {}/16 dev wan", DelayedNetwork::address(from)));
             site.run("ip link set wan up");
             let lines: Vec<_> = devices.iter().map(|device| start_line(device.clone())).collect();
-            let (device, times, filter) = (devices[from].clone(), times.clone(), filter.clone());
+            let device = devices[from].clone();
+            let times = times.clone();
+            let filter = filter.clone();
             thread::spawn(move || {
                 let mut buffer = [0; 2_048];
                 while let Ok(length) = (&*device).read(&mut buffer) {

@@ -319,7 +319,8 @@ pub fn start_error(demo: &Demo, before: &[&str]) -> String {
 
 /// Returns the demo with free ports in its configuration.
 pub fn demo_on_free_ports() -> (Demo, DemoPorts) {
-    let (demo, ports) = (Demo::new(), DemoPorts::free());
+    let demo = Demo::new();
+    let ports = DemoPorts::free();
     demo.write_config(&ports.apply_to(&demo.read_config()));
     (demo, ports)
 }

@@ -174,7 +174,8 @@ fn udp_sum(addresses: &[u8], udp: &[u8]) -> u16 {
 /// Returns the ones' complement sum of 16-bit words (RFC 1071).
 fn sum(octets: &[u8]) -> u16 {
     // Tests compute millions of sums without optimisation, where iterators are slow.
-    let (mut total, mut rest) = (0_u32, octets);
+    let mut total = 0_u32;
+    let mut rest = octets;
     while let [high, low, tail @ ..] = rest {
         (total, rest) = (total + ((*high as u32) << 8 | *low as u32), tail);
     }

@@ -119,7 +119,8 @@ impl Shared {
         let upstream = self.lock().upstream;
         let server = TcpStream::connect(upstream).ok()?;
         server.set_nodelay(true).and(client.set_nodelay(true)).ok()?;
-        let (from_server, to_client) = (server.try_clone().ok()?, client.try_clone().ok()?);
+        let from_server = server.try_clone().ok()?;
+        let to_client = client.try_clone().ok()?;
         {
             let mut state = self.lock();
             if state.mode == Mode::Stopped || state.upstream != upstream {

@@ -115,7 +115,8 @@ impl DnsServerConfig<'_> {
     /// Writes the configuration files. Returns the program and its arguments.
     fn write(&self, directory: &Path, address: SocketAddr) -> (PathBuf, Vec<String>) {
         let words = |words: &[&str]| words.iter().map(ToString::to_string).collect();
-        let (ip, port) = (address.ip(), address.port());
+        let ip = address.ip();
+        let port = address.port();
         let put = |file: &str, text: &str| fs::write(directory.join(file), text).expect("the directory is writable");
         let dir = directory.display();
         match self {
@@ -192,7 +193,9 @@ fn coredns() -> PathBuf {
 /// Returns the `server` section of a configuration for unbound. The server keeps the user of the test, may
 /// query loopback addresses, and does not validate DNSSEC.
 pub fn unbound_config(address: SocketAddr, directory: &Path) -> String {
-    let (ip, port, dir) = (address.ip(), address.port(), directory.display());
+    let ip = address.ip();
+    let port = address.port();
+    let dir = directory.display();
     format!(
         "server:\n  interface: {ip}@{port}\n  directory: {dir}\n  username: \"\"\n  chroot: \"\"\n  pidfile: \"\"\n  \
          use-syslog: no\n  num-threads: 1\n  do-not-query-localhost: no\n  access-control: 127.0.0.0/8 allow\n  \

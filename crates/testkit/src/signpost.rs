@@ -188,7 +188,8 @@ clusters:
                 "" => String::new(),
                 network => format!(", network: {network}"),
             };
-            let (name, export) = (&member.name, member.export);
+            let name = &member.name;
+            let export = member.export;
             writeln!(text, "- {{name: {name}, {source}{location}{network}{namespaces}, export: {export}}}")
                 .expect("writing to a String succeeds");
         }

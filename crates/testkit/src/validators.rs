@@ -91,7 +91,8 @@ impl Validators {
         query.edns.insert(Edns::new()).set_dnssec_ok(true);
         let query = query.to_vec().expect("a valid query");
         let exchange = |address: &str| {
-            let (mut stream, mut length) = (TcpStream::connect((address, 53))?, [0; 2]);
+            let mut stream = TcpStream::connect((address, 53))?;
+            let mut length = [0; 2];
             stream.set_read_timeout(Some(DEADLINE))?;
             stream.write_all(&[&(query.len() as u16).to_be_bytes(), &query[..]].concat())?;
             stream.read_exact(&mut length)?;
@@ -111,8 +112,8 @@ fn root_zone(serial: u32, records: &str) -> String {
 
 /// Starts the resolvers. All synthesize negative answers from cached NSEC records (RFC 8198), which is their default.
 fn start_resolvers(sandbox: &Sandbox) -> Vec<Process> {
-    let ([unbound, bind, knot, powerdns], directory) =
-        (VALIDATORS.map(|(_, address)| address), sandbox.directory.path().display());
+    let [unbound, bind, knot, powerdns] = VALIDATORS.map(|(_, address)| address);
+    let directory = sandbox.directory.path().display();
     sandbox.shell("rndc-confgen -a -c rndc.key; mkdir kresd").expect("BIND creates a key");
     let ds = sandbox.shell("dnssec-dsfromkey -2 -f root.key . | cut -d ' ' -f 4-").expect("a DS record");
     let configurations = [

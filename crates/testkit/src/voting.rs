@@ -83,7 +83,8 @@ pub struct VotingOptions<'a> {
 impl<'a> VotingOptions<'a> {
     /// Returns three voters with the default settings.
     pub fn new(namespace: &'a str) -> VotingOptions<'a> {
-        let (aliases, configure) = (&[], &|_: &mut Setup| {});
+        let aliases = &[];
+        let configure = &|_: &mut Setup| {};
         VotingOptions {
             namespace,
             clusters: 3,
@@ -142,7 +143,8 @@ impl<C: Deref<Target = Vec<Cluster>>> VotingClusters<C> {
     /// Starts everything, and waits until all addresses are up and all votes count.
     pub fn start(clusters: C, options: VotingOptions<'_>) -> VotingClusters<C> {
         let VotingOptions { namespace, other_services, .. } = options;
-        let (hub, used) = (NetworkNamespace::new(), &clusters[..options.clusters]);
+        let hub = NetworkNamespace::new();
+        let used = &clusters[..options.clusters];
         for (n, cluster) in (1..).zip(used) {
             cluster.repair();
             // The backends of earlier tests have ended, so their services would be down.
@@ -158,7 +160,8 @@ impl<C: Deref<Target = Vec<Cluster>>> VotingClusters<C> {
         hub.run("ip route add blackhole 104.16.0.0/16");
         let directory = tempfile::tempdir().expect("a temporary directory can be created");
         let _others = start_backend(&hub, directory.path(), "others", &format!("0.0.0.0:{OTHER_PORT}"));
-        let (backends, namespace) = (used.iter().map(|_| None).collect(), namespace.to_owned());
+        let backends = used.iter().map(|_| None).collect();
+        let namespace = namespace.to_owned();
         let mut all = VotingClusters {
             instances: Vec::new(),
             backends,
@@ -181,7 +184,8 @@ impl<C: Deref<Target = Vec<Cluster>>> VotingClusters<C> {
     }
 
     fn start_instance(&self, own: usize, options: VotingOptions<'_>) -> TestInstance {
-        let (namespace, clusters) = (self.hub.create_peer(own as u8), &self.clusters[..options.clusters]);
+        let namespace = self.hub.create_peer(own as u8);
+        let clusters = &self.clusters[..options.clusters];
         let tunnel =
             |(n, cluster): (u16, &Cluster)| Tunnel::start(&namespace, cluster.address, 7_000 + 10 * own as u16 + n);
         let tunnels: Vec<Tunnel> = (1..).zip(clusters).map(tunnel).collect();
@@ -192,7 +196,8 @@ impl<C: Deref<Target = Vec<Cluster>>> VotingClusters<C> {
         let mut setup = Setup::new((1..).zip(clusters.iter().zip(&tunnels)).map(source).collect())
             .with_pod_name(&format!("r{own}"));
         let quorum = if options.decides_alone { "local" } else { "majority" };
-        let (health, state) = (options.health, self.state_directory(own));
+        let health = options.health;
+        let state = self.state_directory(own);
         setup.sections = format!(
             "cluster: cluster-{own}\nhealth: {{quorum: {quorum}, {health}}}\nstate: {{directory: '{}'}}\n",
             state.display()
@@ -212,7 +217,8 @@ impl<C: Deref<Target = Vec<Cluster>>> VotingClusters<C> {
     }
 
     pub fn start_backend(&mut self, cluster: usize) {
-        let (name, address) = (format!("backend-{cluster}"), format!("{}:{WEB_PORT}", address(cluster, 1)));
+        let name = format!("backend-{cluster}");
+        let address = format!("{}:{WEB_PORT}", address(cluster, 1));
         self.backends[cluster - 1] = Some(start_backend(&self.hub, self.directory.path(), &name, &address));
     }
 

@@ -79,7 +79,9 @@ impl InterfaceAttachment {
         let program = Program::load(&instructions).map_err(failed("load the XDP program"))?;
         // The map is still empty, so the sockets get all queries until the workers run.
         link.replace(&program).map_err(failed("attach the XDP program"))?;
-        let (queues, stopping, metrics) = (Vec::new(), Arc::default(), metrics.clone());
+        let queues = Vec::new();
+        let stopping = Arc::default();
+        let metrics = metrics.clone();
         let mut attachment = InterfaceAttachment { interface, socket_map, queues, stopping, metrics };
         for socket in sockets {
             attachment.start_worker(socket, listeners, server).map_err(failed("start a worker"))?;
@@ -91,9 +93,12 @@ impl InterfaceAttachment {
 
     /// Starts the worker of the next queue.
     fn start_worker(&mut self, socket: XdpSocket, listeners: &[Listener], server: &Arc<dyn XdpHost>) -> io::Result<()> {
-        let (queue, handle) = (self.queues.len(), socket.handle().clone());
+        let queue = self.queues.len();
+        let handle = socket.handle().clone();
         let worker = Worker::new(socket, listeners, &**server, self.metrics.clone())?;
-        let (server, queues, stopping) = (server.clone(), self.interface.queues as usize, self.stopping.clone());
+        let server = server.clone();
+        let queues = self.interface.queues as usize;
+        let stopping = self.stopping.clone();
         let worker = thread::Builder::new().name("xdp".into()).spawn(move || {
             server.pin_worker(queue, queues);
             worker.run(&stopping)

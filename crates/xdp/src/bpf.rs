@@ -174,7 +174,8 @@ impl Link {
         }
         // In `struct bpf_link_info`, the index follows three numbers and padding.
         let mut info = [0_u32; 6];
-        let (link, length) = (number(&self.0), size_of_val(&info) as u32);
+        let link = number(&self.0);
+        let length = size_of_val(&info) as u32;
         // SAFETY: the kernel writes at most `length` octets to `info`, which contains no pointers.
         unsafe { run(OBJ_GET_INFO_BY_FD, &mut Arguments { link, length, info: info.as_mut_ptr() as u64 }) }?;
         Ok(info[4])

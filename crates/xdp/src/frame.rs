@@ -197,7 +197,8 @@ mod tests {
     fn a_reply_returns_to_the_sender_and_every_changed_bit_is_noticed() {
         let mut frame = query();
         let packet = parse(&frame).unwrap();
-        let (client, server) = (packet.source, packet.destination);
+        let client = packet.source;
+        let server = packet.destination;
         assert_eq!((client.to_string().as_str(), packet.message), ("192.0.2.1:4660", &b"abc"[..]));
         frame.resize(100, 0xaa);
         let length = write_reply(&mut frame, b"a longer answer");

@@ -42,7 +42,9 @@ impl Interface {
         };
         // SAFETY: these commands use no further data.
         let read = |command| unsafe { ioctl(name, command, std::ptr::null_mut()) }.map_err(failed);
-        let (index, address, mtu) = (read(libc::SIOCGIFINDEX)?, read(libc::SIOCGIFHWADDR)?, read(libc::SIOCGIFMTU)?);
+        let index = read(libc::SIOCGIFINDEX)?;
+        let address = read(libc::SIOCGIFHWADDR)?;
+        let mtu = read(libc::SIOCGIFMTU)?;
         // SAFETY: each command has set its field of the union.
         let (index, address, mtu) = unsafe { (index.ifru_ifindex as u32, address.ifru_hwaddr, mtu.ifru_mtu as u32) };
         if address.sa_family != libc::ARPHRD_ETHER {
@@ -67,7 +69,8 @@ impl Interface {
         const NETDEV_A_DEV_XDP_FEATURES: u16 = 3;
         const BASIC_AND_REDIRECT: u64 = 1 | 2;
         const ZERO_COPY: u64 = 8;
-        let (control, get) = (libc::GENL_ID_CTRL as u16, libc::CTRL_CMD_GETFAMILY as u8);
+        let control = libc::GENL_ID_CTRL as u16;
+        let get = libc::CTRL_CMD_GETFAMILY as u8;
         let name = (libc::CTRL_ATTR_FAMILY_NAME as u16, &b"netdev\0\0"[..]);
         let family = u16::from_ne_bytes(netlink(control, get, name, libc::CTRL_ATTR_FAMILY_ID as u16)?);
         let index = (NETDEV_A_DEV_IFINDEX, &self.index.to_ne_bytes()[..]);

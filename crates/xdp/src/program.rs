@@ -19,7 +19,8 @@ const MAX_FRAME: i32 = 1514;
 /// Other frames go to the kernel.
 pub(super) fn assemble(mac: [u8; 6], listeners: &[Listener], sockets: &Map) -> Vec<Instruction> {
     let mut code = Assembler::default();
-    let (pass, redirect) = (code.label(), code.label());
+    let pass = code.label();
+    let redirect = code.label();
     code.set(R6, R1);
     load_frame(&mut code, IPV4.message(), pass);
     code.set(R4, R2).add(R4, MAX_FRAME + 1).jump_if(R4, AtMost, R3, pass);

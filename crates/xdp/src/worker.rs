@@ -131,7 +131,8 @@ impl Worker {
         for frame in self.frames.drain(..) {
             let found = match frame::parse(&self.socket.octets(&frame)[..frame.length]) {
                 Ok(packet) => {
-                    let (ip, port) = (packet.destination.ip(), packet.destination.port());
+                    let ip = packet.destination.ip();
+                    let port = packet.destination.port();
                     // The address of a listener can also have a scope.
                     let number = self.listeners.iter().position(|l| l.address.ip() == ip && l.address.port() == port);
                     number.map(|number| (number, packet)).ok_or(XdpCounter::RxInvalid)

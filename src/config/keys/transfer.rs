@@ -45,7 +45,9 @@ pub struct PublishedKeys {
 impl PublishedKeys {
     /// Returns the private key with which Signpost can sign the zone. `source` is a key file of BIND or Knot, or their directory.
     pub fn find_private_key(&self, zone: &Name, source: &Path) -> Result<PrivateKey, String> {
-        let (wanted, mut found, mut unreadable) = (self.entry_points(zone)?, Vec::new(), String::new());
+        let wanted = self.entry_points(zone)?;
+        let mut found = Vec::new();
+        let mut unreadable = String::new();
         let mut secrets = Vec::new();
         for file in list_files(source)? {
             // The directory also has the keys of other zones, so one unreadable file is no error yet.
@@ -104,9 +106,11 @@ pub fn export(directory: &Path, zone: &Name, target: &Path) -> Result<PathBuf, S
     if keys.other.is_some() {
         return Err(format!("a rollover of {zone} has begun: complete it first with `signpost keys rollover`"));
     }
-    let (key, pkcs8) = (&keys.active, BASE64_STANDARD.decode(&file.signing.pkcs8).unwrap_or_default());
+    let key = &keys.active;
+    let pkcs8 = BASE64_STANDARD.decode(&file.signing.pkcs8).unwrap_or_default();
     let secret = BASE64_STANDARD.encode(pkcs8_secret(&pkcs8).ok_or("the key has an unknown encoding")?);
-    let (number, since) = (key.algorithm as u8, (Timestamp::now() - EXPORTED_AGE).strftime("%Y%m%d%H%M%S").to_string());
+    let number = key.algorithm as u8;
+    let since = (Timestamp::now() - EXPORTED_AGE).strftime("%Y%m%d%H%M%S").to_string();
     let name = match key.algorithm {
         Algorithm::EcdsaP256Sha256 => "ECDSAP256SHA256",
         Algorithm::Ed25519 => "ED25519",
@@ -126,7 +130,8 @@ pub fn export(directory: &Path, zone: &Name, target: &Path) -> Result<PathBuf, S
 
 /// Returns a DNSKEY record in the format of zone files. `dnskey` is its RDATA, which has at least four octets.
 pub fn dnskey_record(zone: &Name, dnskey: &[u8]) -> String {
-    let (flags, key) = (u16::from_be_bytes([dnskey[0], dnskey[1]]), BASE64_STANDARD.encode(&dnskey[4..]));
+    let flags = u16::from_be_bytes([dnskey[0], dnskey[1]]);
+    let key = BASE64_STANDARD.encode(&dnskey[4..]);
     format!("{zone} IN DNSKEY {flags} {} {} {key}", dnskey[2], dnskey[3])
 }
 

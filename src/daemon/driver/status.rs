@@ -81,7 +81,8 @@ impl DriverStatus {
         let is_old = |published: &mut Published| Arc::ptr_eq(&published.metrics, &previous);
         let waited = self.metrics_published.wait_timeout_while(published, wait, is_old);
         let (published, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        let (metrics, clusters) = (published.metrics.clone(), published.clusters.clone());
+        let metrics = published.metrics.clone();
+        let clusters = published.clusters.clone();
         drop(published);
         let mut scrape = Scrape::clone(&metrics);
         let help = "Cluster updates that wait for processing.";

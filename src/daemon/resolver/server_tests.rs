@@ -154,7 +154,8 @@ type LookupCase<'a> = (&'a str, Reply, Reply, &'a [&'a str], [u64; 2]);
 async fn only_a_good_answer_removes_addresses() {
     const OLD: [&str; 2] = ["198.51.100.1", "2001:db8::1"];
     const NEW: [&str; 2] = ["198.51.100.2", "2001:db8::2"];
-    let (ipv4, ipv6) = (|| addresses(&NEW[..1]), || addresses(&NEW[1..]));
+    let ipv4 = || addresses(&NEW[..1]);
+    let ipv6 = || addresses(&NEW[1..]);
     let cases: [LookupCase<'_>; 11] = [
         ("A fails", SERVFAIL, ipv6(), &[OLD[0], NEW[1]], [1, 0]),
         ("AAAA fails", ipv4(), REFUSED, &[NEW[0], OLD[1]], [0, 1]),

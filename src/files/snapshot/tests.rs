@@ -253,8 +253,8 @@ fn a_snapshot_is_replaced_only_by_a_complete_one() {
 fn a_snapshot_is_used_only_if_the_settings_still_allow_its_content() {
     let only = |names: &[&str]| Namespaces::Only(names.iter().map(|name| label(name)).collect());
     let scope = |export, namespaces| ClusterScope { manifests: false, export, namespaces };
-    let (all, load_balancers) =
-        (scope(ExportRule::All, Namespaces::All), scope(ExportRule::LoadBalancer, Namespaces::All));
+    let all = scope(ExportRule::All, Namespaces::All);
+    let load_balancers = scope(ExportRule::LoadBalancer, Namespaces::All);
     assert!(all.is_within(&all) && load_balancers.is_within(&all) && load_balancers.is_within(&load_balancers));
     assert!(!all.is_within(&load_balancers));
     assert!(!all.is_within(&ClusterScope { manifests: true, ..all.clone() }));
@@ -284,7 +284,8 @@ status:
     )
     .unwrap();
     let cluster = ClusterConfig { hosts: true, ..ClusterConfig::named("c") };
-    let (mut lines, mut objects) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut objects = Vec::new();
     for kind in [
         ObjectKind::Service,
         ObjectKind::Gateway,

@@ -139,7 +139,8 @@ pub async fn probe_once(
     probe: Probe,
     timeouts: ProbeTimeouts,
 ) -> ProbeOutcome {
-    let (address, start) = (SocketAddr::new(probe.address, probe.port.get()), Instant::now());
+    let address = SocketAddr::new(probe.address, probe.port.get());
+    let start = Instant::now();
     let (stream, connection) = match timeout(timeouts.connection, connect(address, &timeouts, &spare_sockets)).await {
         Ok(Ok((stream, time))) => (stream, Handshake::Established(time)),
         Ok(Err(error)) => {
@@ -382,7 +383,8 @@ async fn read_grpc_reply(response: Response<h2::RecvStream>) -> Result<GrpcReply
     {
         return Ok(reply);
     }
-    let (mut body, mut octets) = (response.into_body(), Vec::new());
+    let mut body = response.into_body();
+    let mut octets = Vec::new();
     while let Some(data) = body.data().await {
         let data = data.map_err(invalid)?;
         let _ = body.flow_control().release_capacity(data.len());

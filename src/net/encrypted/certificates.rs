@@ -127,7 +127,8 @@ impl Certificates {
 
     /// Returns the end of each certificate in use, by the name of its file.
     fn expiries(&self) -> BTreeMap<String, Expiry> {
-        let (mut all, now) = (BTreeMap::new(), Timestamp::now());
+        let mut all = BTreeMap::new();
+        let now = Timestamp::now();
         for (settings, Entry { identity, .. }) in self.0.load().iter() {
             let own = Expiry::of_certificate("certificate", &identity.certificate, now);
             // During a rotation, the file has the old and the new authority.
@@ -201,7 +202,8 @@ impl Identity {
         let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|_| {
             CertificateError::new(&settings.key, "expected a private key in PEM format, without a password")
         })?;
-        let (mut verifier, mut authorities) = (WebPkiClientVerifier::no_client_auth(), Vec::new());
+        let mut verifier = WebPkiClientVerifier::no_client_auth();
+        let mut authorities = Vec::new();
         if let Some((file, text)) = settings.client_ca.as_ref().zip(files.client_ca.as_ref()) {
             authorities = parse_certificates(file, text)?;
             let mut roots = RootCertStore::empty();

@@ -46,7 +46,8 @@ pub(super) async fn serve(
     let handshake =
         Builder::new().max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEADERS).handshake(stream);
     let mut connection = session.handshake(&mut permit, handshake).await?;
-    let (mut requests, mut last_answer) = (FuturesUnordered::new(), None);
+    let mut requests = FuturesUnordered::new();
+    let mut last_answer = None;
     let reason = loop {
         tokio::select! {
             biased;

@@ -38,7 +38,8 @@ const CLOSE_TIME: Duration = Duration::from_millis(50);
 
 /// Accepts connections until `stop`. When this function returns, the socket is closed.
 pub async fn serve(socket: UdpSocket, service: TcpService, stop: CancellationToken) -> io::Result<()> {
-    let (service, runtime) = (Arc::new(service), Arc::new(StoppableRuntime::default()));
+    let service = Arc::new(service);
+    let runtime = Arc::new(StoppableRuntime::default());
     let _stop_tasks = runtime.stop.clone().drop_guard();
     let identity = service.identity().ok_or_else(|| io::Error::other("the certificate is not loaded"))?;
     let config = Some(server_config(&service, &identity));
@@ -108,7 +109,8 @@ async fn run(
 }
 
 async fn answer_streams(session: &Session, connection: &Connection, mut permit: ConnectionPermit) -> CloseReason {
-    let (mut streams, mut last_answer) = (FuturesUnordered::new(), None);
+    let mut streams = FuturesUnordered::new();
+    let mut last_answer = None;
     loop {
         tokio::select! {
             biased;

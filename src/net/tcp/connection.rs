@@ -80,7 +80,8 @@ enum WaitResult {
 impl TcpConnection<TcpStream> {
     /// Reads a PROXY header that precedes the handshake, and then serves TLS or HTTPS until the connection ends.
     pub async fn run_encrypted(mut self) -> Result<CloseReason, CloseReason> {
-        let (opened, mut header_from) = (Instant::now(), None);
+        let opened = Instant::now();
+        let mut header_from = None;
         if let Some(proxies) = self.service.proxies.clone() {
             let phase = ReadPhase::FirstMessage { opened };
             self.receive(phase).await?;
@@ -197,9 +198,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
     ///
     /// Returns an error at a message that is not a query, because its sender does not speak DNS.
     fn answer_complete_messages(&mut self) -> Result<(), DropReason> {
-        let (input, output) = (&self.input, &mut self.output);
+        let input = &self.input;
+        let output = &mut self.output;
         let cluster = self.session.as_ref().and_then(|session| session.cluster.as_ref());
-        let (mut read, mut answered) = (0, 0);
+        let mut read = 0;
+        let mut answered = 0;
         self.answering_since = Instant::now();
         let result = self.service.responders.with_responder(|pooled| {
             pooled.responder.set_time(unix_time());

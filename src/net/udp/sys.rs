@@ -183,7 +183,9 @@ impl Batch {
             if message.is_null() {
                 return false;
             }
-            let (level, kind, length) = ((*message).cmsg_level, (*message).cmsg_type, (*message).cmsg_len as usize);
+            let level = (*message).cmsg_level;
+            let kind = (*message).cmsg_type;
+            let length = (*message).cmsg_len as usize;
             let payload = libc::CMSG_DATA(message);
             let v4 = libc::CMSG_LEN(size_of::<libc::in_pktinfo>() as c_uint) as usize;
             let v6 = libc::CMSG_LEN(size_of::<libc::in6_pktinfo>() as c_uint) as usize;
@@ -357,7 +359,8 @@ impl Drop for Batch {
 
 /// Sets a socket option whose value is an integer.
 pub(super) fn set_option(socket: BorrowedFd<'_>, level: c_int, name: c_int, value: c_int) -> io::Result<()> {
-    let (pointer, length) = (ptr::from_ref(&value).cast::<c_void>(), size_of::<c_int>() as socklen_t);
+    let pointer = ptr::from_ref(&value).cast::<c_void>();
+    let length = size_of::<c_int>() as socklen_t;
     // SAFETY: the pointer and length describe `value`, which outlives the call; the descriptor is open.
     let result = unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, pointer, length) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }

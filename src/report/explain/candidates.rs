@@ -78,8 +78,9 @@ pub struct CandidateOrigin {
 
 impl From<&HostOrigin> for CandidateOrigin {
     fn from(origin: &HostOrigin) -> CandidateOrigin {
-        let (routes, gateways, services) =
-            (strings(&origin.routes), strings(&origin.gateways), strings(&origin.services));
+        let routes = strings(&origin.routes);
+        let gateways = strings(&origin.gateways);
+        let services = strings(&origin.services);
         CandidateOrigin { routes, gateways, services, unready: origin.unready.as_ref().map(ToString::to_string) }
     }
 }
@@ -133,7 +134,8 @@ pub(super) fn explain_candidates(
     let answer = AnswerTargets::new(service, request, message);
     let mut candidates: Vec<&CandidateExplanation> = service.candidates.iter().collect();
     candidates.sort_by_key(|candidate| {
-        let (band, view) = (candidate.role.band.ok(), candidate.view.as_ref());
+        let band = candidate.role.band.ok();
+        let view = candidate.view.as_ref();
         (band.is_none(), band, view.is_some_and(|v| v.unresponsive), &candidate.name)
     });
     candidates.iter().map(|candidate| explain_candidate(config, candidate, origin, request, &answer, known)).collect()
@@ -167,8 +169,10 @@ fn explain_candidate(
 
     let backend = known.and_then(|known| known.backend(&candidate.name));
     let texts = OmissionTexts::new(candidate, request, known);
-    let (ready, step) = (candidate.ready, candidate.view.as_ref().map(|view| view.step));
-    let (band, text) = (candidate.role.band.ok(), |omission| texts.of(omission));
+    let ready = candidate.ready;
+    let step = candidate.view.as_ref().map(|view| view.step);
+    let band = candidate.role.band.ok();
+    let text = |omission| texts.of(omission);
     let mut reason = match candidate.role.band {
         Ok(band) => band_reason(candidate, band, distance, &texts),
         Err(omission) => format!("omitted: {}", text(omission)),

@@ -170,7 +170,8 @@ fn published_loads(
 
 /// Returns the addresses of a service with their verdicts and votes, as `signpost explain` shows them.
 fn address_health(health: &HealthMonitor, service: &FederatedKey, state: &Inspector<'_>) -> Vec<AddressHealth> {
-    let (voters, now) = (health.voters(), state.now);
+    let voters = health.voters();
+    let now = state.now;
     let vote_status = |(n, vote): (usize, Vote)| VoteStatus {
         cluster: voters.get(n).map(|voter| voter.cluster.to_string()),
         vote: vote.label().to_owned(),

@@ -38,7 +38,8 @@ fn names(n: usize) -> impl Iterator<Item = String> {
 fn the_status_shows_current_problems_only() {
     let mut config = Config::with_clusters(vec![ClusterConfig::named("a")]);
     (config.limits.endpoints_per_service, config.limits.objects_per_cluster) = (1, 20);
-    let (id, now) = (ClusterId(0), Moment::default());
+    let id = ClusterId(0);
+    let now = Moment::default();
     let status = &SourceStatus::new(Instant::now());
     let mut control = Control::new(Publisher::new(Arc::new(config), &[], 0).0, Environment::default());
     let problems = |control: &Control| {

@@ -117,7 +117,8 @@ impl ProductionFile {
         let parent = first.parent().filter(|parent| parent.label_count() >= 2 && selection.hosts.is_empty());
         let hosts = Vec::from_iter(selection.hosts.iter().cloned().chain(parent));
         let domains = ContextSelection { zones: selection.zones.clone(), hosts, ..ContextSelection::default() };
-        let (claims, dnssec) = (Record::new(&domains, routes).hosts, dnssec_line(!self.signed_zones().is_empty()));
+        let claims = Record::new(&domains, routes).hosts;
+        let dnssec = dnssec_line(!self.signed_zones().is_empty());
         for (number, name) in domains.hosts.iter().map(domain).enumerate() {
             let zone =
                 format!("{}.{}", if number == 0 { "hosts".into() } else { name.replace('.', "-") }, domain(first));
@@ -150,7 +151,8 @@ impl ProductionFile {
     }
 
     fn not_editable(&self, list: &str) -> String {
-        let (path, key) = (self.path.display(), list[1..].replace('/', "."));
+        let path = self.path.display();
+        let key = list[1..].replace('/', ".");
         format!("{path}: `{key}` cannot be edited: begin each of its entries on a new line with `- `, without anchors")
     }
 
@@ -265,7 +267,8 @@ impl ProductionFile {
 
     /// Returns the other files that the pods need: the key in `chart.files`, and the path on this machine.
     pub fn named_files(&self) -> BTreeSet<(String, PathBuf)> {
-        let (root, location) = (&self.content, &self.content["location"]);
+        let root = &self.content;
+        let location = &self.content["location"];
         let lists = [&root["zones"], &location["places"], &root["acme"]["keys"]].into_iter().flat_map(items);
         let paths =
             lists.chain([&location["latency"], &root["cookies"]]).flat_map(|at| [&at["file"], &at["secretFile"]]);
@@ -312,7 +315,9 @@ fn first_text(zones: &[Name], is_signed: bool, image: [&str; 2], locations: &str
     let entry = |zone| format!("- name: {}\n{}", scalar(domain(zone)), dnssec_line(is_signed));
     let entries: String =
         zones.iter().map(entry).collect::<String>().lines().map(|line| format!("  {line}\n")).collect();
-    let ([repository, tag], url, forwarded) = (image.map(scalar), scalar(locations), list(zones.iter().map(domain)));
+    let [repository, tag] = image.map(scalar);
+    let url = scalar(locations);
+    let forwarded = list(zones.iter().map(domain));
     format!(
         "\
 # Configuration of all clusters. It has no secrets, so commit it. `signpost init` applies your edits.

@@ -68,7 +68,8 @@ impl Helm {
 
     /// Installs or updates the release of a cluster, and waits for its pods. With `only_prints`, it prints the command.
     pub fn upgrade(&self, file: &ProductionFile, cluster: &Cluster, services_only: bool) -> Result<(), String> {
-        let (name, context) = (&cluster.choice.name, cluster.choice.options("--kube-context"));
+        let name = &cluster.choice.name;
+        let context = cluster.choice.options("--kube-context");
         let [chart, values] = [&self.chart, &file.path].map(|path| shell_word(path.display()));
         let (option, task) = match services_only {
             true => ("--set chart.servicesOnly=true", "creating the load balancers"),
@@ -86,13 +87,15 @@ impl Helm {
         }
         eprintln!("{name}: {task}");
         // After Ctrl-C, a closed pipe would kill Helm before it has unlocked the release.
-        let (log, mut helm) = (self.chart.with_file_name("helm.log"), Command::new("helm"));
+        let log = self.chart.with_file_name("helm.log");
+        let mut helm = Command::new("helm");
         helm.args(shlex::split(&arguments).unwrap_or_default()).stdout(Stdio::null());
         let status = fs::File::create(&log).and_then(|file| helm.stderr(file).status());
         if status.map_err(|error| format!("cannot run helm: {error}"))?.success() {
             return Ok(());
         }
-        let (error, kubectl) = (fs::read_to_string(&log).unwrap_or_default(), cluster.choice.options("--context"));
+        let error = fs::read_to_string(&log).unwrap_or_default();
+        let kubectl = cluster.choice.options("--context");
         let advice = if error.contains("another operation") {
             format!("\nif Helm was killed, run `helm {context} --namespace {NAMESPACE} rollback signpost`")
         } else if error.contains("deadline exceeded") || error.contains("timed out") {

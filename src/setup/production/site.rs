@@ -60,7 +60,8 @@ impl Site {
         };
         let peer_secret = secret("/peer/secret", "signpost-peer").await?;
         let keys_secret = secret("/keysSecret", "signpost-keys").await?;
-        let (release, is_new) = (find_release(&cluster).await?, file.entry(name).is_none());
+        let release = find_release(&cluster).await?;
+        let is_new = file.entry(name).is_none();
         let deployment = cluster.get("apps/v1", "Deployment", NAMESPACE, "signpost").await?.unwrap_or_default();
         // The status omits numbers that are 0.
         let status = &deployment["status"];
@@ -97,7 +98,8 @@ impl Site {
     }
 
     async fn check_identity(&self, file: &ProductionFile, has_deployment: bool) -> Result<(), String> {
-        let (cluster, name) = (&self.cluster, self.name());
+        let cluster = &self.cluster;
+        let name = self.name();
         match self.public_key().and_then(|key| file.owner_of(&key)) {
             Some(owner) if owner == name.as_str() => return Ok(()),
             Some(owner) => {
@@ -106,7 +108,8 @@ impl Site {
             }
             None if self.is_new => {}
             None => {
-                let (secret, advice) = (&self.peer_secret.name, file.advice_for_lost(name));
+                let secret = &self.peer_secret.name;
+                let advice = file.advice_for_lost(name);
                 return Err(cluster.error(format_args!(
                     "the key of {name} is not in a Secret {NAMESPACE}/{secret}: select that cluster with --context \
                      {name}=CONTEXT\n{advice}"
@@ -133,7 +136,8 @@ impl Site {
 
     /// Returns the entry for `chart.clusters`. It has the namespace and the labels that the cluster's Prometheus selects.
     pub async fn chart_entry(&self, notes: &mut Vec<String>) -> Result<String, String> {
-        let (mut first, entry) = (None::<Value>, format!("- name: {}\n", scalar(self.name())));
+        let mut first = None::<Value>;
+        let entry = format!("- name: {}\n", scalar(self.name()));
         let servers = Collection::new("monitoring.coreos.com/v1", "Prometheus", "prometheuses");
         let listed = self.cluster.api.list(servers, None, |object| {
             first = first.take().or_else(|| serde_json::from_slice(object.bytes()).ok());
@@ -254,7 +258,8 @@ impl Secret {
 
     /// Adds or replaces `files`, and keeps the others. Fails if the Secret has changed since the planning.
     pub async fn store(&self, cluster: &Cluster, files: BTreeMap<String, String>) -> Result<(), String> {
-        let (old, name) = (self.files(), &self.name);
+        let old = self.files();
+        let name = &self.name;
         match &self.found {
             _ if files.iter().all(|(file, text)| old.get(file) == Some(text)) => Ok(()),
             None => {

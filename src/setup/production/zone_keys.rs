@@ -38,7 +38,8 @@ impl SharedKeys {
             let copies = stored.iter().filter_map(|(cluster, files)| Some((cluster, files.get(&file_name(&zone))?)));
             let first_conflict = |text: &str| copies.clone().find(|(_, copy)| !may_replace(copy, text));
             let newest = copies.clone().map(|(_, copy)| copy).min_by_key(|copy| first_conflict(copy).is_some());
-            let (text, path) = (read(&path)?.or(newest.cloned()), path.display());
+            let text = read(&path)?.or(newest.cloned());
+            let path = path.display();
             if let Some((cluster, _)) = text.as_deref().and_then(first_conflict) {
                 return Err(format!(
                     "{path} has neither the keys in {cluster} nor the next stage of their rollover\nif the file is outdated, \
@@ -92,7 +93,8 @@ impl SharedKeys {
 impl fmt::Display for SharedKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for SharedKey { zone, directory, text } in &self.0 {
-            let (path, origin) = (KeyFile::path(directory, zone), text.as_ref().map_or("a new", |_| "the clusters'"));
+            let path = KeyFile::path(directory, zone);
+            let origin = text.as_ref().map_or("a new", |_| "the clusters'");
             if !path.exists() {
                 writeln!(f, "Write {} with {origin} key.", path.display())?;
             }

@@ -93,7 +93,8 @@ pub(super) fn ingress_ports(
     omitted: &mut Vec<Reason>,
 ) -> Vec<(NonZeroU16, ListenerProtocol)> {
     // The HTTP versions of an ingress controller are unknown, as are those behind a TLS listener.
-    let (http, tls) = (ListenerProtocol::Http, ListenerProtocol::Tls);
+    let http = ListenerProtocol::Http;
+    let tls = ListenerProtocol::Tls;
     let listed: Vec<BTreeMap<String, NonZeroU16>> =
         alb_annotation(meta, "alb.ingress.kubernetes.io/listen-ports", omitted).unwrap_or_default();
     let listed =

@@ -139,10 +139,12 @@ pub(super) fn route_annotations(
     kind: AnnotatedKind,
     omitted: &mut Vec<Reason>,
 ) -> Box<RouteAnnotations> {
-    let (mut settings, mut target) = (exclusions(meta, omitted), None);
+    let mut settings = exclusions(meta, omitted);
+    let mut target = None;
     let has_load_balancer = matches!(kind, AnnotatedKind::Gateway | AnnotatedKind::Ingress);
     for annotation in meta.settings() {
-        let (name, value) = (annotation.name, &*annotation.value);
+        let name = annotation.name;
+        let value = &*annotation.value;
         let fault = match name {
             "exclude" => None,
             "hostname" if matches!(kind, AnnotatedKind::Route | AnnotatedKind::Ingress) => None,
@@ -215,7 +217,8 @@ fn external_target(meta: &RawMeta, omitted: &mut Vec<Reason>) -> Option<GatewayA
 
 /// Parses a comma-separated list of addresses and host names. One invalid entry makes the whole list invalid.
 pub(super) fn parse_targets(annotation: &Annotation<'_>, omitted: &mut Vec<Reason>) -> Option<GatewayAddresses> {
-    let (path, text) = (&annotation.path(), &annotation.value);
+    let path = &annotation.path();
+    let text = &annotation.value;
     let list: Vec<&str> = entries(text).take(MAX_INGRESS + 1).collect();
     let mut addresses = GatewayAddresses::default();
     let is_valid =

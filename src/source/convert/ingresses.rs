@@ -88,7 +88,8 @@ pub(super) fn ingress(
 ) -> Result<Object, Unconverted> {
     let omitted = &mut conversion.omitted;
     let (namespace, name) = object_name(&raw.metadata)?;
-    let (meta, spec) = (&raw.metadata, &raw.spec);
+    let meta = &raw.metadata;
+    let spec = &raw.spec;
     let mut rules = RuleBuilder { meta, namespace: &namespace, rules: Vec::new(), omitted }.build(spec);
     let tls_hosts =
         raw.spec.tls.iter().flat_map(|tls| &tls.hosts).filter_map(|host| HostName::parse(host).ok()).collect();
@@ -167,7 +168,8 @@ impl RuleBuilder<'_> {
         let total: usize = self.rules.iter().map(|rule| rule.backends.len()).sum();
         if new.backends.len() > 1 && total + new.backends.len() > MAX_TOTAL_BACKENDS {
             new.backends.truncate(1);
-            let (path, limit) = (RULES.to_owned(), MAX_TOTAL_BACKENDS);
+            let path = RULES.to_owned();
+            let limit = MAX_TOTAL_BACKENDS;
             omit(self.omitted, Reason::long_list(path, limit, "backends of all host names"));
         }
         if let Some(rule) = self.rules.iter_mut().find(|rule| rule.hosts.contains(&host)) {

@@ -88,7 +88,8 @@ pub(super) fn add_hostname(
     if is_internal_name(&name) {
         addresses.is_internal = Some(true);
     }
-    let (name, names) = (name.into(), &mut addresses.hostnames);
+    let name = name.into();
+    let names = &mut addresses.hostnames;
     if !names.contains(&name) {
         names.push(name);
         names.truncate(first_entries(path, names, MAX_HOSTNAMES, HOST_NAMES, omitted).len());

@@ -28,7 +28,8 @@ pub(super) fn service_import(
     raw: &RawObject<ImportSpec>,
     conversion: &mut Conversion<'_>,
 ) -> Result<Object, Unconverted> {
-    let (key, omitted) = (service_key(&raw.metadata)?, &mut conversion.omitted);
+    let key = service_key(&raw.metadata)?;
+    let omitted = &mut conversion.omitted;
     omitted.extend(misplaced_address(&raw.metadata));
     let ips = first_entries("spec.ips", &raw.spec.ips, MAX_CLUSTER_IPS, ADDRESSES, omitted).iter().enumerate();
     let addresses = ips.map(|(i, ip)| usable_address(|| format!("spec.ips[{i}]"), ip)).collect::<Result<_, _>>()?;

@@ -44,7 +44,8 @@ struct LabelExpression {
 }
 
 pub(super) fn namespace(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
-    let (name, labels) = (label("metadata.name", &raw.metadata.name)?, &raw.metadata.labels);
+    let name = label("metadata.name", &raw.metadata.name)?;
+    let labels = &raw.metadata.labels;
     if !conversion.cluster.namespaces.allows(name.as_str()) || labels.len() > MAX_LABELS {
         return Err(Unconverted::Ignored);
     }

@@ -234,8 +234,12 @@ pub(super) fn condition(conditions: &[RawCondition], kind: &str) -> Condition {
 
 /// Returns a rule without host names that has the backends of all rules of the route.
 fn backends(raw: &RawRoute, namespace: &Label, omitted: &mut Vec<Reason>) -> RouteRule {
-    let (mut rule, mut has_zero_weight, mut has_weight) = (RouteRule::default(), false, false);
-    let (mut split, mut has_mirror, mut match_count) = (RequestSplit::default(), false, 0);
+    let mut rule = RouteRule::default();
+    let mut has_zero_weight = false;
+    let mut has_weight = false;
+    let mut split = RequestSplit::default();
+    let mut has_mirror = false;
+    let mut match_count = 0;
     for (i, RawRouteRule { matches, filters, backend_refs }) in raw.spec.rules.iter().enumerate() {
         let is_solver = |path: &str| is_acme_solver(&raw.metadata, path);
         if matches.iter().all(|own| is_solver(&own.path.value)) && (!matches.is_empty() || is_solver("/")) {

@@ -82,7 +82,8 @@ pub(super) struct ServicePort {
 }
 
 pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
-    let (RawService { metadata, spec, status }, Conversion { cluster, json, omitted, .. }) = (raw, conversion);
+    let RawService { metadata, spec, status } = raw;
+    let Conversion { cluster, json, omitted, .. } = conversion;
     let exposure = exposure_of_type(&spec.r#type, cluster.hosts)?;
     let is_external_name = spec.r#type == "ExternalName";
     let has_export_annotation = metadata.annotation("export").is_some_and(|export| export.value == "true");
@@ -186,7 +187,8 @@ fn parse_annotations(
 ) -> AnnotationValues {
     let mut values = AnnotationValues { overrides: AnnotationOverrides::default(), probe: None };
     for annotation in metadata.settings() {
-        let (name, value) = (annotation.name, &*annotation.value);
+        let name = annotation.name;
+        let value = &*annotation.value;
         let fault = match name {
             // These are parsed with the Service's route and its load balancer.
             "hostname" | "exclude" | "internal" | "address" => None,

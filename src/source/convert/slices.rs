@@ -92,7 +92,8 @@ struct EndpointPort {
 }
 
 pub(super) fn slice(raw: &RawEndpointSlice, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
-    let (labels, omitted) = (&raw.metadata.labels, &mut conversion.omitted);
+    let labels = &raw.metadata.labels;
+    let omitted = &mut conversion.omitted;
     let is_imported = labels.keys().any(|key| key.starts_with("multicluster.kubernetes.io/"))
         || labels.get(MANAGED_BY_LABEL).is_some_and(|manager| IMPORT_CONTROLLERS.contains(&manager.as_str()));
     let service = labels.get(SERVICE_NAME_LABEL).map_or("", String::as_str);
@@ -139,7 +140,8 @@ fn endpoint(i: usize, raw: &RawEndpoint, wrong_family: &Fault, omitted: &mut Vec
         text => Some(label_at(|| format!("endpoints[{i}].hostname"), text)?),
     };
     let ready = raw.conditions.ready.unwrap_or(true);
-    let (serving, terminating) = (raw.conditions.serving.unwrap_or(ready), raw.conditions.terminating == Some(true));
+    let serving = raw.conditions.serving.unwrap_or(ready);
+    let terminating = raw.conditions.terminating == Some(true);
     Ok(Endpoint { addresses, hostname, ready, serving, terminating })
 }
 

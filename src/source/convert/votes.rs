@@ -45,7 +45,8 @@ pub(super) fn ballot(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result
     let instance = raw.metadata.name.as_str().into();
     let waits =
         decode::<Option<Vec<ListedWait>>>(&raw.metadata, "waits").map_err(|problem| conversion.omitted.push(problem));
-    let (latency, waits) = (latency.unwrap_or_default().into(), waits.unwrap_or_default().map(Into::into));
+    let latency = latency.unwrap_or_default().into();
+    let waits = waits.unwrap_or_default().map(Into::into);
     let directives = decode(&raw.metadata, "directives").map_err(|problem| conversion.omitted.push(problem));
     Ok(Object::Ballot(Ballot {
         instance,

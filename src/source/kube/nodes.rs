@@ -75,7 +75,8 @@ impl TopologyCounts {
 /// Reads the cluster's location from its nodes at regular intervals, if the configuration states none. An error is
 /// logged once. The location only affects the order of addresses in answers.
 pub async fn follow_place(context: &ClusterContext) {
-    let (api, cluster) = (&context.connection.api, &context.feed.config.name);
+    let api = &context.connection.api;
+    let cluster = &context.feed.config.name;
     if !context.feed.config.location_from_nodes {
         return;
     }
@@ -107,7 +108,8 @@ pub async fn follow_place(context: &ClusterContext) {
 pub async fn fetch_place(api: &ApiClient) -> Result<ClusterPlace, ApiError> {
     let nodes = Collection { is_namespaced: false, accept: ACCEPT, ..Collection::new("v1", "Node", "nodes") };
     let deadline = Instant::now() + api.timing().list_timeout;
-    let (mut topology, mut token) = (TopologyCounts::default(), None);
+    let mut topology = TopologyCounts::default();
+    let mut token = None;
     for _ in 0..MAX_PAGES {
         let add = |node: EncodedObject| {
             topology.add_node(node.bytes());

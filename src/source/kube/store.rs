@@ -86,7 +86,8 @@ impl<'a> KindStore<'a> {
     }
 
     fn log_absence(&self, error: &ApiError) {
-        let ((cluster, kind), is_forbidden) = (self.names(), error.reason() == ErrorReason::Forbidden);
+        let (cluster, kind) = self.names();
+        let is_forbidden = error.reason() == ErrorReason::Forbidden;
         let error = error.to_string();
         let message = match self.kind.spec().requirement {
             Requirement::Hosts if is_forbidden => {
@@ -127,7 +128,8 @@ impl ReflectorStore for KindStore<'_> {
         versions: &[String],
         is_resync: bool,
     ) {
-        let (count, malformed) = (objects.len(), keep.len());
+        let count = objects.len();
+        let malformed = keep.len();
         self.status.conditions().replace(self.kind, &mut conditions);
         let newest = versions.iter().filter_map(|text| text.parse().ok()).max();
         self.record_progress(|kind| kind.newest_version = newest.unwrap_or(0));
@@ -161,7 +163,9 @@ impl ReflectorStore for KindStore<'_> {
     }
 
     fn report_error(&self, error: &ApiError, is_repeated: bool) {
-        let ((cluster, kind), reason, text) = (self.names(), error.reason().label(), error.to_string());
+        let (cluster, kind) = self.names();
+        let reason = error.reason().label();
+        let text = error.to_string();
         self.record_progress(|kind| kind.error = Some(error.reason()));
         // A list follows these two errors, and shows whether the kind is readable.
         let is_unreadable = !matches!(error.reason(), ErrorReason::Gone | ErrorReason::Silent);

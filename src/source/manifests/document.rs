@@ -95,7 +95,8 @@ fn split_yaml(text: &str) -> Vec<ManifestDocument<'_>> {
             documents.push(ManifestDocument { number: documents.len() as u32 + 1, line, text, syntax: Syntax::Yaml });
         }
     };
-    let (mut start, mut start_line) = (0, 1);
+    let mut start = 0;
+    let mut start_line = 1;
     let mut at = 0;
     for (i, line) in text.split_inclusive('\n').enumerate() {
         let number = i as u64 + 1;
@@ -123,7 +124,8 @@ fn is_blank(text: &str) -> bool {
 fn split_json(text: &str) -> Vec<ManifestDocument<'_>> {
     let mut documents = Vec::new();
     let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
-    let (mut start, mut line) = (0, 1);
+    let mut start = 0;
+    let mut line = 1;
     loop {
         let good = matches!(values.next(), Some(Ok(_)));
         let end = if good { values.byte_offset() } else { text.len() };

@@ -125,7 +125,8 @@ mod tests {
     #[test]
     fn a_version_uses_the_file_stamp_and_detects_every_change() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let (path, now) = (file.path(), SystemTime::now());
+        let path = file.path();
+        let now = SystemTime::now();
         let later = now + Duration::from_secs(60);
         fs::write(path, "a").unwrap();
         let (mut recent, _) = FileVersion::read(path, now);

@@ -80,7 +80,9 @@ impl ManifestSource {
         if self.missing {
             return self.read_all().await;
         }
-        let (directory, cluster, limits) = (self.directory.clone(), self.feed.config.clone(), self.feed.limits.clone());
+        let directory = self.directory.clone();
+        let cluster = self.feed.config.clone();
+        let limits = self.feed.limits.clone();
         // The blocking task works on a copy, because it continues if this source is stopped.
         let mut state = self.last_good.lock().clone();
         let (rescan, state) = blocking(move || (state.rescan(&directory, &cluster, &limits), state)).await;
@@ -100,7 +102,9 @@ impl ManifestSource {
 
     /// Reads all files, and sends complete lists.
     async fn read_all(&mut self) -> Result<(), ReceiverClosed> {
-        let (directory, cluster, limits) = (self.directory.clone(), self.feed.config.clone(), self.feed.limits.clone());
+        let directory = self.directory.clone();
+        let cluster = self.feed.config.clone();
+        let limits = self.feed.limits.clone();
         let mut contents = blocking(move || super::read(&directory, &cluster, &limits)).await;
         self.missing = !contents.listed;
         if self.missing {

@@ -161,7 +161,8 @@ impl DocumentReader<'_, '_> {
                 None
             }
         };
-        let (api_version, kind) = (text("apiVersion")?, text("kind")?);
+        let api_version = text("apiVersion")?;
+        let kind = text("kind")?;
         let labels = value.pointer("/metadata/labels").and_then(Value::as_object);
         Some(manifest_type(api_version, kind, self.reader.cluster.hosts, |label| {
             labels.is_some_and(|labels| labels.contains_key(label))

@@ -177,7 +177,8 @@ impl<'a> StreamDecoder<'a> {
 
     /// Appends the updates for the open lists. One that is not complete only lets a cluster without objects of its kind sync.
     fn finish_lists(&mut self, updates: &mut Vec<Update>) -> Result<(), LinkError> {
-        let (mut lists, has_kept_services) = (std::mem::take(&mut self.stream.lists), self.keeps_services());
+        let mut lists = std::mem::take(&mut self.stream.lists);
+        let has_kept_services = self.keeps_services();
         lists.retain(|&kind, (state, _)| {
             self.report_state(kind, *state);
             let is_kept = !state.is_complete() && self.filled_kinds.contains(&kind);

@@ -54,7 +54,8 @@ fn assert_no_warnings(federation: &Federation, namespace: &str) {
 
 #[test]
 fn a_stateless_chart_runs_in_all_clusters_and_its_jobs_in_one() {
-    let (federation, namespace) = (federation(), "chart");
+    let federation = federation();
+    let namespace = "chart";
     let _federate = federation.start_program();
     helm(&federation, namespace, "install shop CHART --create-namespace --wait");
     let [home, second, third] = in_order(&federation, namespace);
@@ -126,7 +127,8 @@ webhooks:
 
 #[test]
 fn a_chart_with_a_database_stays_in_one_cluster() {
-    let (federation, namespace) = (federation(), "database");
+    let federation = federation();
+    let namespace = "database";
     let federate = federation.start_program();
     create_namespace(&federation, namespace);
     let [home, second, third] = in_order(&federation, namespace);
@@ -175,7 +177,8 @@ fn a_chart_with_a_database_stays_in_one_cluster() {
 
 #[test]
 fn a_broken_image_stops_no_more_pods_than_in_one_cluster() {
-    let (federation, namespace) = (federation(), "rollout");
+    let federation = federation();
+    let namespace = "rollout";
     let _federate = federation.start_program();
     let api = &federation.api;
     create_namespace(&federation, namespace);
@@ -203,7 +206,8 @@ fn a_broken_image_stops_no_more_pods_than_in_one_cluster() {
 
 #[test]
 fn admission_in_a_member_is_no_conflict() {
-    let (federation, namespace) = (federation(), "admission");
+    let federation = federation();
+    let namespace = "admission";
     let federate = federation.start_program();
     let api = &federation.api;
     create_namespace(&federation, namespace);
@@ -236,7 +240,8 @@ fn admission_in_a_member_is_no_conflict() {
 
 #[test]
 fn custom_resources_follow_their_definition_into_the_members() {
-    let (federation, namespace) = (federation(), "custom");
+    let federation = federation();
+    let namespace = "custom";
     let federate = federation.start_program();
     let api = &federation.api;
     create_namespace(&federation, namespace);
@@ -313,7 +318,8 @@ spec: {parentRefs: [{name: public}], hostnames: [route.example.com], rules: [{ba
 
 #[test]
 fn the_names_of_federated_ingresses_and_routes_resolve() {
-    let (federation, namespace) = (federation(), "routes");
+    let federation = federation();
+    let namespace = "routes";
     let api = &federation.api;
     thread::scope(|scope| {
         federation.members.iter().chain([api]).for_each(|cluster| drop(scope.spawn(|| cluster.install_gateway_crds())));

@@ -63,7 +63,8 @@ fn commands_find_a_pod_through_the_kubeconfig() {
     setup.sync_wait = DEADLINE;
     let first = Signpost::start(&setup);
     // Only the kubelet can reach the second instance.
-    let (namespace, empty) = (NetworkNamespace::new(), tempfile::tempdir().unwrap());
+    let namespace = NetworkNamespace::new();
+    let empty = tempfile::tempdir().unwrap();
     let setup = Setup::new(vec![MemberSource::Manifests(empty.path().to_owned())]);
     let second = Signpost::spawn(&setup, Ports::fixed(), Some(&namespace));
     let pods = [pod("signpost-1", &first), PodProcess { namespace: Some(&namespace), ..pod("signpost-2", &second) }];
@@ -77,12 +78,14 @@ fn commands_find_a_pod_through_the_kubeconfig() {
 fn the_role_for_operators_is_enough_without_a_file(test: &TestClusters) {
     let user = Operator { test, kubeconfig: test.kubeconfig(["berlin", "oregon"], User::Unprivileged) };
     user.expect("signpost status --context berlin", false, &["Forbidden", "the role signpost-operator"]);
-    let (cluster, rbac) = (&test.clusters[0], fs::read_to_string(repository().join("config/rbac/rbac.yaml")).unwrap());
+    let cluster = &test.clusters[0];
+    let rbac = fs::read_to_string(repository().join("config/rbac/rbac.yaml")).unwrap();
     cluster.apply(
         &Vec::from_iter(rbac.split("---\n").filter(|one| one.contains("name: signpost-operator"))).join("---\n"),
     );
     for kind in ["role", "clusterrole"] {
-        let (binding, role) = (format!("{kind}binding"), format!("--{kind}=signpost-operator"));
+        let binding = format!("{kind}binding");
+        let role = format!("--{kind}=signpost-operator");
         cluster.kubectl(&["-n", "signpost", "create", &binding, "operators", &role, "--user=unprivileged"]);
     }
     wait_for("the roles", DEADLINE, || cluster.kubectl_as(User::Unprivileged, &["get", "namespace", "kube-system"]));
@@ -117,7 +120,8 @@ fn a_file_selects_the_contexts(admin: &Operator<'_>, signpost: &Signpost) {
 }
 
 fn a_watch_moves_to_the_next_pod(admin: &Operator<'_>, first: Signpost) {
-    let (arguments, directory) = (admin.words("signpost status --watch"), admin.test.directory.path());
+    let arguments = admin.words("signpost status --watch");
+    let directory = admin.test.directory.path();
     let watch = Process::start(ProcessOptions {
         name: "watch",
         program: Path::new("env"),

@@ -91,7 +91,8 @@ impl PeerNetwork {
 
     /// Starts the replicas of a site, after it has stopped those that run.
     pub fn start_replicas(&mut self, site: usize) {
-        let (count, site) = (if site == READER { 1 } else { 2 }, &mut self.sites[site]);
+        let count = if site == READER { 1 } else { 2 };
+        let site = &mut self.sites[site];
         site.replicas.iter().for_each(|replica| assert!(replica.terminate(DEADLINE).success()));
         site.replicas = (0..count).map(|n| site.spawn("serve", n)).collect();
     }

@@ -48,7 +48,8 @@ pub fn create(cluster: &Cluster, n: usize) {
 
 /// Creates HTTPRoutes in the second cluster, and Ingresses in the others.
 fn create_hosts(cluster: &Cluster, n: usize) {
-    let (hosts, gateway) = ([PROBED_HOST, PLAIN_HOST], address(n, GATEWAY_OCTET));
+    let hosts = [PROBED_HOST, PLAIN_HOST];
+    let gateway = address(n, GATEWAY_OCTET);
     let kind = if n == 2 {
         cluster.install_gateway_crds();
         cluster.apply(GATEWAY);

@@ -186,7 +186,8 @@ impl ReplicaClient {
 fn exchange(server: SocketAddr, name: &str, rtype: RecordType) -> Result<Message, Box<dyn Error>> {
     let mut query = Message::new(1, MessageType::Query, OpCode::Query);
     query.add_query(Query::query(Name::from_ascii(name)?, rtype));
-    let (socket, mut response) = (UdpSocket::bind(loopback(0))?, [0; 512]);
+    let socket = UdpSocket::bind(loopback(0))?;
+    let mut response = [0; 512];
     socket.set_read_timeout(Some(Duration::from_secs(20)))?;
     socket.connect(server)?;
     socket.send(&query.to_vec()?)?;

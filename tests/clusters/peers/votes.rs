@@ -43,7 +43,8 @@ pub fn a_voter_that_lies_changes_nothing(network: &mut PeerNetwork) {
 }
 
 pub fn lost_packets_and_an_outage_of_one_second_change_nothing(network: &mut PeerNetwork) {
-    let (end, mut count) = (Instant::now() + Duration::from_secs(1), 0_u32);
+    let end = Instant::now() + Duration::from_secs(1);
+    let mut count = 0_u32;
     network.wan.drop_packets(move |_, to| {
         count += 1;
         count.is_multiple_of(100) || locate(to) == (1, WEB_OCTET) && Instant::now() < end

@@ -97,7 +97,8 @@ impl Provider {
             let start = |name| scope.spawn(move || Cluster::start_with(name, Controllers::None));
             ["hub", "berlin", "oregon"].map(start).map(|start| start.join().expect("the cause is in the panic above"))
         });
-        let (namespace, directory) = (NetworkNamespace::new(), tempfile::tempdir().expect("a temporary directory"));
+        let namespace = NetworkNamespace::new();
+        let directory = tempfile::tempdir().expect("a temporary directory");
         for (number, cluster) in [(1, &berlin), (2, &oregon)] {
             let web = service("web", "signpost.dev/hostname: 'example.com,*.apps.example.com'") + &slice("web", true);
             let dual = service("dual", "signpost.dev/probe: none");
@@ -115,7 +116,8 @@ impl Provider {
         hub.write_account_kubeconfig(&directory.path().join("hub.kubeconfig"), &options);
         let _hub_tunnel = Tunnel::start(&namespace, hub.address, hub.address.port());
         let (bind, external_dns) = start_provider(&namespace, directory.path(), &hub);
-        let (load_balancers, clusters) = (Default::default(), [berlin, oregon]);
+        let load_balancers = Default::default();
+        let clusters = [berlin, oregon];
         let provider =
             Provider { load_balancers, external_dns, bind, _hub_tunnel, clusters, hub, namespace, directory };
         (0..2).for_each(|cluster| provider.start_load_balancer(cluster));
@@ -134,7 +136,8 @@ impl Provider {
 
     /// Starts an instance, after `prepare` was called with its tunnels to the clusters.
     pub fn start_instance_with(&self, number: u16, prepare: impl FnOnce(&[Tunnel; 2])) -> Instance<'_> {
-        let (admin_port, directory) = (1000 * number + 2000, self.directory.path().join(number.to_string()));
+        let admin_port = 1000 * number + 2000;
+        let directory = self.directory.path().join(number.to_string());
         let tunnels = [0_u16, 1]
             .map(|n| Tunnel::start(&self.namespace, self.clusters[usize::from(n)].address, admin_port + 1 + n));
         let [berlin, oregon] = [0, 1].map(|n| self.clusters[n].kubeconfig_through(tunnels[n].address));
@@ -203,7 +206,8 @@ fn start_provider(namespace: &NetworkNamespace, directory: &Path, hub: &Cluster)
         documented_commands("Run ExternalDNS").remove(0).replace("--provider=aws", BIND_FLAGS).replace('\'', "");
     let kubeconfig = format!("--kubeconfig={}", hub.kubeconfig_for(User::Unprivileged).display());
     let arguments = command.split(' ').skip(1).map(str::to_owned).chain([kubeconfig]).collect();
-    let (name, program) = ("external-dns", &testbed_directory().join("external-dns"));
+    let name = "external-dns";
+    let program = &testbed_directory().join("external-dns");
     (bind, Process::start(ProcessOptions { name, program, arguments, directory, namespace: Some(namespace) }))
 }
 

@@ -96,8 +96,8 @@ impl Site {
     }
 
     fn start_external_dns(&self, name: &str, command: &str) -> Process {
-        let (command, kubeconfig) =
-            (command.replace("--provider=aws", BIND_FLAGS), self.berlin.kubeconfig_for(User::Admin));
+        let command = command.replace("--provider=aws", BIND_FLAGS);
+        let kubeconfig = self.berlin.kubeconfig_for(User::Admin);
         let flags = format!("--rfc2136-min-ttl=1s --metrics-address=127.0.0.1:0 --kubeconfig={kubeconfig:?}");
         self.sandbox.spawn(name, &format!("{:?}/{command} {flags}", testbed_directory()))
     }
@@ -161,10 +161,12 @@ impl Site {
 fn query_continuously(stop: Receiver<()>) -> usize {
     let names = ["shop", "x.apps", "www", "stays", "n1", "n2", "n300"].into_iter().cycle();
     let ask = |name: &&str| {
-        let (mut query, name) = (Message::query(), Name::from_ascii(format!("{name}.example.com.")).expect("a name"));
+        let mut query = Message::query();
+        let name = Name::from_ascii(format!("{name}.example.com.")).expect("a name");
         (query.metadata.recursion_desired, query.metadata.authentic_data) = (true, true);
         let query = query.add_query(Query::query(name, RecordType::A)).to_vec().expect("a valid query");
-        let (mut stream, mut length) = (TcpStream::connect((RESOLVER, 53)).expect("the resolver runs"), [0; 2]);
+        let mut stream = TcpStream::connect((RESOLVER, 53)).expect("the resolver runs");
+        let mut length = [0; 2];
         stream.write_all(&[&(query.len() as u16).to_be_bytes(), &query[..]].concat()).expect("the resolver runs");
         stream.set_read_timeout(Some(DEADLINE)).and_then(|()| stream.read_exact(&mut length)).expect("a response");
         let mut response = vec![0; u16::from_be_bytes(length).into()];

@@ -61,7 +61,8 @@ fn wait_for_order(what: &str, dig: &Dig<'_>, expected: &[usize], state: impl Fn(
 
 #[test]
 fn clients_get_the_fastest_cluster_first_and_follow_a_changed_delay() {
-    let (clusters, directory) = (start_clusters(), tempfile::tempdir().unwrap());
+    let clusters = start_clusters();
+    let directory = tempfile::tempdir().unwrap();
     let (network, sites) = DelayedNetwork::start(4);
     let set_times = |from, times: [u64; 3]| (0..3).for_each(|to| network.set_milliseconds(from, to, times[to]));
     [(0, [0, 110, 60]), (1, [110, 0, 80])].into_iter().for_each(|(from, times)| set_times(from, times));

@@ -68,7 +68,8 @@ fn restart_first_instance(test: &mut VotingClusters, meanwhile: impl FnOnce(&Net
 
 /// Runs all failures. `reason` is the end of the sentence about the address of the lost cluster.
 fn fail_over(decides_alone: bool, reason: &str) {
-    let (aliases, defaults) = (&["ordered", "single"], VotingOptions::new(NAMESPACE));
+    let aliases = &["ordered", "single"];
+    let defaults = VotingOptions::new(NAMESPACE);
     let options =
         VotingOptions { clusters: 2, other_services: 0, aliases, decides_alone, configure: &configure, ..defaults };
     let mut test = VotingClusters::start(CLUSTERS.lock(), options);
@@ -77,7 +78,8 @@ fn fail_over(decides_alone: bool, reason: &str) {
     expect(&test, "the nearest cluster", [1, 2]);
 
     // Without its snapshots, the instance has never reached the second cluster, because a firewall drops its probes.
-    let (state, blackhole) = (test.state_directory(1), format!("blackhole {}/32", address(2, 1)));
+    let state = test.state_directory(1);
+    let blackhole = format!("blackhole {}/32", address(2, 1));
     restart_first_instance(&mut test, |namespace| {
         std::fs::remove_dir_all(state).expect("the instance has written its snapshots");
         namespace.run(&format!("ip route add {blackhole}"));

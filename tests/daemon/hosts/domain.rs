@@ -52,7 +52,8 @@ fn the_fixes_in_the_status_make_names_work() {
 fn all_commands_accept_all_forms_of_a_name() {
     let files = HostFiles::new();
     let signpost = start_with_domain(&files, Vec::new());
-    let (service, owner) = (format!("web.shop.{ZONE}"), format!("shop.hosts.{ZONE}"));
+    let service = format!("web.shop.{ZONE}");
+    let owner = format!("shop.hosts.{ZONE}");
     for forms in [&["shop/web", "web.shop", &service][..], &["shop.example.com", "Shop.Example.com.", &owner]] {
         for &name in forms {
             run(&signpost, &["drain", &format!("cluster-1/{name}")]);
@@ -73,7 +74,8 @@ fn all_commands_accept_all_forms_of_a_name() {
 #[test]
 fn a_nested_zone_leaves_services_on_the_fast_path() {
     let files = HostFiles::new();
-    let (path, apex) = (files.path("signpost.yaml"), Name::parse("fed.example.com").unwrap());
+    let path = files.path("signpost.yaml");
+    let apex = Name::parse("fed.example.com").unwrap();
     files.setup(&[shop(1)], "");
     // `b.shop` would exist because of a zone below it, which only the full path finds out.
     for (nested, expected) in [("hosts", true), ("a.b.shop", false)] {

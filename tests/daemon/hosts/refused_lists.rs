@@ -11,7 +11,8 @@ use signpost_testkit::{check_equal, wait_for};
 #[test]
 fn a_refused_list_empties_neither_answers_nor_snapshots() {
     const HOST: &str = "shop.example.com";
-    let (files, runtime) = (HostFiles::new(), tokio::runtime::Runtime::new().expect("a runtime"));
+    let files = HostFiles::new();
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let api = runtime.block_on(ScriptedApi::start());
     let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
     let ingress = json!({

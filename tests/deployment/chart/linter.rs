@@ -74,7 +74,8 @@ fn the_linter_detects_weakened_settings() {
     let plain = findings(&chart(PUBLIC));
     let pod = "/spec/template/spec";
     let container = &*format!("{pod}/containers/0");
-    let (of_pod, of_container) = (&*format!("{pod}/securityContext"), &*format!("{container}/securityContext"));
+    let of_pod = &*format!("{pod}/securityContext");
+    let of_container = &*format!("{container}/securityContext");
     // Null removes the setting.
     for (kind, parent, key, weakened) in [
         ("Deployment", of_container, "readOnlyRootFilesystem", Value::Null),

@@ -103,7 +103,8 @@ fn check_warnings(terminal: &Terminal) {
     let kept = json!({"name": "a", "annotations": {"signpost.dev/propagate": "false"}});
     let owned = json!({"name": "a", "ownerReferences": [{"apiVersion": "v1", "kind": "Pod", "name": "b", "uid": "1"}]});
     let plain = |api_version: &str, kind: &str| object(api_version, kind, json!({"name": "a"}));
-    let (lease, settings) = (plain("coordination.k8s.io/v1", "Lease"), plain("v1", "ConfigMap"));
+    let lease = plain("coordination.k8s.io/v1", "Lease");
+    let settings = plain("v1", "ConfigMap");
     let binding = |metadata: Value| {
         let mut binding = object(rbac, "ClusterRoleBinding", metadata);
         binding["roleRef"] = json!({"kind": "ClusterRole", "name": "view"});

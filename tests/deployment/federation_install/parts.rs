@@ -146,7 +146,8 @@ impl Federation {
 fn request_members(etcd: &Pod, subcommand: &str, body: &Value) -> Value {
     let [authority, certificate, key] =
         ["ca.crt", "tls.crt", "tls.key"].map(|file| etcd.path(&format!("/etc/etcd/client/{file}")));
-    let (url, body) = (format!("{}/v3/cluster/member/{subcommand}", etcd.url("https", "client")), body.to_string());
+    let url = format!("{}/v3/cluster/member/{subcommand}", etcd.url("https", "client"));
+    let body = body.to_string();
     let words = ["--cacert", &authority, "--cert", &certificate, "--key", &key, "--data", &body, &url];
     serde_json::from_str(&wait_for(&url, DEADLINE, || curl(&words))).expect("JSON")
 }

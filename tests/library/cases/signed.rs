@@ -57,8 +57,9 @@ fn check_records(case: &Case, test: &mut TestResponder, transport: Transport, ke
 
 /// Checks that each denial at the name of a case lists exactly the types that have an answer, on both paths.
 fn check_type_bitmaps(case: &Case, test: &mut TestResponder) -> Result<(), String> {
-    let (name, mut found, mut bitmaps) =
-        (Name::from_ascii(case.question().0).expect("a name"), BTreeSet::new(), BTreeMap::new());
+    let name = Name::from_ascii(case.question().0).expect("a name");
+    let mut found = BTreeSet::new();
+    let mut bitmaps = BTreeMap::new();
     for (rtype, transport) in TYPES.into_iter().flat_map(|rtype| [(rtype, Transport::Udp), (rtype, Transport::Tcp)]) {
         let message = ask(case, test, transport, Some((&name, rtype)));
         found.extend(message.answers.iter().filter(|record| record.name == name).map(Record::record_type));

@@ -39,7 +39,8 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
     let sections = format!(
         "health: {{quorum: majority}}\nqueryLog: {{}}\ncluster: cluster-2\nacme: {{listen: '127.0.0.1:8054', keys: [{key}]}}"
     );
-    let (probing, unprobed) = (minimal(&sections), minimal(""));
+    let probing = minimal(&sections);
+    let unprobed = minimal("");
     assert_eq!(unprobed.query_log, None);
     let registering = minimal(
         "health: {quorum: majority}\nclusterSecrets: {namespace: signpost-clusters, namespaces: [my-namespace], \
@@ -85,7 +86,8 @@ fn the_demo_configuration_is_valid() {
     assert_eq!(demo.zones.len(), 1);
     assert_eq!((demo.zones[0].name.to_string().as_str(), demo.zones[0].ttl), ("my-federation.my-domain.com.", 180));
     let listeners: Vec<_> = demo.listeners.iter().map(|l| (l.address.to_string(), l.policy.view)).collect();
-    let (external, internal) = (View::External, View::Internal(ClusterId(0)));
+    let external = View::External;
+    let internal = View::Internal(ClusterId(0));
     let expected = [
         ("127.0.0.1:8053", external),
         ("[::1]:8053", external),

@@ -34,7 +34,8 @@ fn federation() -> HostileFederation {
 
 #[test]
 fn host_names_of_others_cannot_be_claimed() {
-    let (mut untouched, mut attacked) = (federation(), federation());
+    let mut untouched = federation();
+    let mut attacked = federation();
     for kind in HOST_KINDS {
         for namespace in NAMESPACES {
             for (i, name) in NAMES.iter().enumerate() {

@@ -20,7 +20,8 @@ pub struct LocalSender {
 
 impl LocalSender {
     pub fn new(control: Control, own: ClusterId, mut objects: Vec<Object>) -> LocalSender {
-        let (copy, status) = (Arc::<ClusterCopy>::default(), Arc::new(SourceStatus::new(Instant::now())));
+        let copy = Arc::<ClusterCopy>::default();
+        let status = Arc::new(SourceStatus::new(Instant::now()));
         let mut sender = LocalSender { control, writer: CopyWriter::new(copy.clone()), copy, status, own };
         for kind in sender.control.config().cluster(own).kinds() {
             let objects = objects.extract_if(.., |object| object.kind() == kind).collect();

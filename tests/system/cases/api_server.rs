@@ -112,7 +112,8 @@ impl ApiServer {
 /// Returns the objects in the first list of each kind.
 async fn read_first_lists(cluster: Arc<settings::ClusterConfig>, config: &Config) -> Vec<Object> {
     let (sender, mut updates) = mpsc::channel(1);
-    let (status, stop) = (Arc::new(SourceStatus::new(Instant::now())), CancellationToken::new());
+    let status = Arc::new(SourceStatus::new(Instant::now()));
+    let stop = CancellationToken::new();
     let mut missing = cluster.kinds();
     let prepared = kube::prepare(&cluster).await.unwrap_or_else(|error| panic!("{error}"));
     let feed = Feed {

@@ -25,15 +25,17 @@ type CurrentCase = Arc<Mutex<Option<(TableReader, Client)>>>;
 /// Answers queries at [`NAME_SERVER`] until the process ends.
 fn serve(current: &CurrentCase) {
     let answerer = |transport| {
-        let (current, mut responder) = (Arc::clone(current), Responder::new(7));
+        let current = Arc::clone(current);
+        let mut responder = Responder::new(7);
         move |query: &[u8]| {
             let (reader, client) = current.lock().expect("no thread panics with the lock").clone()?;
             answer(&reader, &mut responder, Client { transport, ..client }, query)
         }
     };
-    let (socket, mut over_udp) = (UdpSocket::bind((NAME_SERVER, 53)).expect("a free port"), answerer(Transport::Udp));
-    let (listener, mut over_tcp) =
-        (TcpListener::bind((NAME_SERVER, 53)).expect("a free port"), answerer(Transport::Tcp));
+    let socket = UdpSocket::bind((NAME_SERVER, 53)).expect("a free port");
+    let mut over_udp = answerer(Transport::Udp);
+    let listener = TcpListener::bind((NAME_SERVER, 53)).expect("a free port");
+    let mut over_tcp = answerer(Transport::Tcp);
     thread::spawn(move || {
         let mut query = [0; 1500];
         while let Ok((length, client)) = socket.recv_from(&mut query) {
@@ -58,7 +60,8 @@ fn is_signed(message: &Message) -> bool {
 
 /// Checks that all resolvers and delv validate the answer of a case. They accept an unsigned one only from a child zone.
 fn check_validators(validators: &Validators, case: &Case, own: &Message) -> Result<(), String> {
-    let (name, rtype) = (case.question().0, own.queries[0].query_type());
+    let name = case.question().0;
+    let rtype = own.queries[0].query_type();
     validators.flush();
     // Resolvers derive negative answers from the denial of this type, if it is too wide.
     validators.ask(&name, RecordType::NAPTR);
@@ -87,7 +90,8 @@ fn check_validators(validators: &Validators, case: &Case, own: &Message) -> Resu
 
 #[test]
 fn real_resolvers_validate_all_cases() {
-    let ((keys, ds), current) = (create_key(Algorithm::EcdsaP256Sha256), CurrentCase::default());
+    let (keys, ds) = create_key(Algorithm::EcdsaP256Sha256);
+    let current = CurrentCase::default();
     let validators =
         Validators::start(&[NAME_SERVER], &format!("{ZONE}. NS ns1.{ZONE}.\nns1.{ZONE}. A {NAME_SERVER}\n{ds}\n"));
     let (parameters, hash) = ds.split_once(" DS ").and_then(|(_, data)| data.rsplit_once(' ')).expect("a DS record");

@@ -64,7 +64,8 @@ impl<'a> Operator<'a> {
     }
 
     fn start_knot(&mut self, policy: &str) {
-        let (number, directory) = (self.number, self.run("pwd"));
+        let number = self.number;
+        let directory = self.run("pwd");
         let config = format!(
             "server:\n  rundir: {directory}\n  listen: 192.0.2.{number}\n  udp-workers: 1\n  tcp-workers: 1\n  background-workers: 1\n\
              log:\n- target: stderr\n  any: info\ndatabase:\n  storage: {directory}\n\
@@ -191,7 +192,8 @@ fn a_signed_zone_moves_in_and_out_without_a_failed_answer() {
         hand_over(validators, signpost, &second_knot, &ds);
 
         println!("move in with a new key");
-        let (mut knot, signpost) = (second_knot, &mut second_signpost);
+        let mut knot = second_knot;
+        let signpost = &mut second_signpost;
         let output = signpost.run(&format!("signpost keys generate --zone {ZONE} --ttl {KEY_TTL}"));
         signpost.foreign_keys = knot.records("DNSKEY");
         signpost.start_signpost();

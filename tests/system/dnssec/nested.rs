@@ -10,7 +10,9 @@ fn a_generated_zone_has_the_ds_record_of_its_child_through_a_rollover() {
     let generate = |zone: &str| keys(directory.path(), &format!("generate --zone {zone} --ttl {KEY_TTL}")).unwrap();
     let [outer, inner] = [ZONE, &format!("hosts.{ZONE}")].map(generate);
     let validators = Validators::start(&SERVERS, &delegation(ds_record(&outer)));
-    let (sandbox, keys, [first, second]) = (&validators.sandbox, directory.path().join("keys"), SERVERS);
+    let sandbox = &validators.sandbox;
+    let keys = directory.path().join("keys");
+    let [first, second] = SERVERS;
     let keys = keys.display();
     write_service(&sandbox.path("cluster"), "cart", "104.16.1.1");
     let service = fs::read_to_string(sandbox.path("cluster/cart.yaml")).unwrap();
@@ -65,7 +67,8 @@ fn records_that_contradict_the_keys_are_reported() {
     };
     let [_, output] = ["example", "a.example"].map(|zone| run(&format!("keys generate --zone {zone}")));
     run("keys export --zone a.example exported");
-    let (right, sha384) = (ds_record(&output), sandbox.shell("dnssec-dsfromkey -a SHA-384 exported/*.key").unwrap());
+    let right = ds_record(&output);
+    let sha384 = sandbox.shell("dnssec-dsfromkey -a SHA-384 exported/*.key").unwrap();
     let wrong = format!("{}00000000", &sha384[..sha384.len() - 8]);
     for (ds, setting, records, expected) in [
         (right, SIGNED, "", "is valid"),

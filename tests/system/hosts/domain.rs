@@ -20,7 +20,8 @@ fn a_new_name_needs_only_its_route_and_one_record() {
         .map(|name| format!("{}\n", quoted(&run(&signpost, &["explain", name]), "through the record")));
     let text = format!("$TTL 60\n@ SOA ns host 1 3600 600 86400 60\n@ NS ns.invalid.\n{}", records.concat());
     let parent = DnsServer::start(&DnsServerConfig::Nsd { zone: "example.com", text: &text });
-    let (own, hosts) = (signpost.ports.external, format!("hosts.{ZONE}"));
+    let own = signpost.ports.external;
+    let hosts = format!("hosts.{ZONE}");
     let stubs = [("example.com", parent.address), (ZONE, own), (&hosts, own)]
         .map(|(zone, server)| format!("stub-zone:\n  name: {zone}\n  stub-addr: 127.0.0.1@{}\n", server.port()));
     let resolver = DnsServer::start(&DnsServerConfig::Unbound { text: &stubs.concat() });
@@ -47,7 +48,9 @@ fn a_new_name_needs_only_its_route_and_one_record() {
     // With the documented line, pods get the answer for their own cluster.
     let page = fs::read_to_string(repository().join("docs/hosts.md")).unwrap();
     let rewrite = quoted(&page, "add the line").replace("fed.example.com", ZONE);
-    let (port, upstream, stub) = (free_port(), resolver.address, signpost.ports.internal);
+    let port = free_port();
+    let upstream = resolver.address;
+    let stub = signpost.ports.internal;
     let text = format!(
         ".:{port} {{\nbind 127.0.0.1\n{rewrite}\ncache 30\nforward example.com {upstream}\n}}\n\
          {ZONE}:{port} {{\nbind 127.0.0.1\nforward . {stub}\n}}\n"

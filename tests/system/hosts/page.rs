@@ -11,7 +11,8 @@ use signpost_testkit::{check_equal, repository, wait_for};
 
 #[test]
 fn the_status_page_shows_host_names_and_ignored_claims() {
-    let (files, namespace) = (HostFiles::new(), NetworkNamespace::new());
+    let files = HostFiles::new();
+    let namespace = NetworkNamespace::new();
     let mut clusters = clusters_with_ignored_claims();
     clusters[1].splice(1..3, application("shop", false));
     let signpost = Signpost::spawn(&files.setup(&clusters, CLAIMS), Ports::fixed(), Some(&namespace));

@@ -55,7 +55,8 @@ fn objects(cluster: u8) -> Vec<Value> {
 
 #[test]
 fn a_failed_probe_removes_only_its_host_name_in_its_cluster() {
-    let (files, namespace) = (HostFiles::new(), NetworkNamespace::new());
+    let files = HostFiles::new();
+    let namespace = NetworkNamespace::new();
     let mut clusters = [1, 2, 3].map(objects);
     clusters.iter_mut().for_each(|objects| objects.push(route("shop", "org", "shop.example.org")));
     let mut setup = files.setup(&clusters, CLAIMS);
@@ -109,7 +110,8 @@ fn the_recommended_probe_selects_the_clusters_with_the_best_responses() {
         ("denied.example.com", ["200", "403", "401"]),
         ("private.example.com", ["403", "502", "403"]),
     ];
-    let (files, namespace) = (HostFiles::new(), NetworkNamespace::new());
+    let files = HostFiles::new();
+    let namespace = NetworkNamespace::new();
     let routes = cases.map(|(host, _)| route("shop", host, host));
     let clusters = [1, 2, 3].map(|cluster| shop(cluster).into_iter().chain(routes.clone()).collect());
     let mut setup = files.setup(&clusters, &format!("{CLAIMS}, probe: '{RECOMMENDED_PROBE}'"));
@@ -136,7 +138,8 @@ fn the_recommended_probe_selects_the_clusters_with_the_best_responses() {
 /// The limit of 50 probes per second and address would need a minute for three failed requests to each name.
 #[test]
 fn a_dead_gateway_leaves_a_thousand_names_without_waiting_for_their_probes() {
-    let (files, namespace) = (HostFiles::new(), NetworkNamespace::new());
+    let files = HostFiles::new();
+    let namespace = NetworkNamespace::new();
     let routes = (0..1_000).map(|n| route("shop", &format!("r{n}"), &format!("h{n}.example.com")));
     let clusters = [1, 2].map(|cluster| shop(cluster).into_iter().chain(routes.clone()).collect());
     let mut setup = files.setup(&clusters, &format!("{CLAIMS}, probe: '{RECOMMENDED_PROBE}'"));

@@ -91,14 +91,17 @@ struct RelayedCookies {
 impl CookieRelay {
     fn start(server: SocketAddr) -> CookieRelay {
         let bind = || UdpSocket::bind("127.0.0.1:0").expect("127.0.0.1 has a free port");
-        let (client_side, server_side) = (bind(), bind());
+        let client_side = bind();
+        let server_side = bind();
         server_side.connect(server).expect("a reachable server");
         for socket in [&client_side, &server_side] {
             socket.set_read_timeout(Some(Duration::from_millis(200))).expect("a valid time-out");
         }
         let address = client_side.local_addr().expect("a bound socket");
-        let (cookies, stop) = (Arc::<Mutex<RelayedCookies>>::default(), Arc::<AtomicBool>::default());
-        let (recorded, stopped) = (cookies.clone(), stop.clone());
+        let cookies = Arc::<Mutex<RelayedCookies>>::default();
+        let stop = Arc::<AtomicBool>::default();
+        let recorded = cookies.clone();
+        let stopped = stop.clone();
         let thread = thread::spawn(move || {
             let mut buffer = [0; 4096];
             while !stopped.load(Ordering::Relaxed) {

@@ -357,7 +357,8 @@ impl ProxySite {
                 proxy.check_running()?;
                 check_equal(dig.address_set(&service_name("my-service"), "A")?, sorted_addresses(&INGRESS))
             });
-            let (client, transport) = (format!("client={PROXY_CLIENT}:"), format!("transport=\"{transport}\""));
+            let client = format!("client={PROXY_CLIENT}:");
+            let transport = format!("transport=\"{transport}\"");
             wait_for("the client in the query log", ANSWERS, || {
                 let log = fs::read_to_string(self.signpost.log_file()).map_err(|error| error.to_string())?;
                 let is_logged = log.lines().any(|line| line.contains(&client) && line.contains(&transport));

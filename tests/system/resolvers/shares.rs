@@ -13,7 +13,8 @@ const REGIONS: [&str; 3] = ["eu-central-1", "us-west-2", "ap-northeast-1"];
 
 /// Returns the number of names for which a resolver returns each cluster.
 fn count_clusters(resolver: &DnsServer, queries: &std::path::Path) -> [usize; 3] {
-    let (server, port) = (format!("@{}", resolver.address.ip()), resolver.address.port().to_string());
+    let server = format!("@{}", resolver.address.ip());
+    let port = resolver.address.port().to_string();
     let output = Command::new("dig").args([&server, "-p", &port, "+short", "-f"]).arg(queries).output();
     let output = String::from_utf8(output.expect("dig starts").stdout).expect("text");
     [1, 2, 3].map(|n| output.lines().filter(|line| *line == format!("104.16.{n}.1")).count())
@@ -23,7 +24,8 @@ fn count_clusters(resolver: &DnsServer, queries: &std::path::Path) -> [usize; 3]
 #[ignore = "takes minutes: cargo test --test system -- --ignored --nocapture manual_shares"]
 fn manual_shares_arrive_through_unbound_and_bind_in_every_region() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (queries, keys) = (folder.path().join("queries"), folder.path().join("keys"));
+    let queries = folder.path().join("queries");
+    let keys = folder.path().join("keys");
     fs::write(&queries, (0..NAMES).map(|n| format!("s{n}.n.{ZONE}\n")).collect::<String>()).expect("a new file");
     let generated =
         Command::new(program()).args(["keys", "generate", "--zone", ZONE, "--directory"]).arg(&keys).output();
@@ -52,7 +54,8 @@ fn manual_shares_arrive_through_unbound_and_bind_in_every_region() {
         setup.zone_settings =
             format!("  order: [{{cluster-1: 45, cluster-2: 45, cluster-3: 10}}]\n  dnssec: {dnssec}\n");
         let signpost = Signpost::start(&setup);
-        let (ip, port) = (signpost.ports.external.ip(), signpost.ports.external.port());
+        let ip = signpost.ports.external.ip();
+        let port = signpost.ports.external.port();
         for (n, region) in (1..).zip(REGIONS) {
             let unbound =
                 format!("  outgoing-interface: 127.0.{n}.1\nstub-zone:\n  name: {ZONE}\n  stub-addr: {ip}@{port}\n");

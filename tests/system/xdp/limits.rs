@@ -35,7 +35,9 @@ fn source(address: &str) -> SocketAddr {
 /// time of the flood.
 fn flood(server: &XdpServer<'_>, client: &FrameClient, address: &str, port: u16, query: &[u8]) -> (usize, usize) {
     let dropped = || server.metric("signpost_responses_limited_total", r#"action="dropped""#) as usize;
-    let (address, dropped_before, start) = (source(address).ip(), dropped(), Instant::now());
+    let address = source(address).ip();
+    let dropped_before = dropped();
+    let start = Instant::now();
     let mut replies = Vec::new();
     for sent in 1..=FLOOD {
         client.send(&encode(SocketAddr::new(address, 1024 + sent as u16), server_address(address, port), query));

@@ -114,7 +114,8 @@ fn run(mut flows: Vec<Flow>, progress: &Progress) -> Vec<Flow> {
             thread::sleep(SLOW_PAUSE);
         }
     }
-    let (end, required_from) = (Instant::now() + GRACE, progress.required_from.load(Ordering::Relaxed));
+    let end = Instant::now() + GRACE;
+    let required_from = progress.required_from.load(Ordering::Relaxed);
     while flows.iter().any(|flow| flow.losses(required_from).next().is_some()) && Instant::now() < end {
         thread::sleep(PAUSE);
         flows.iter_mut().for_each(Flow::receive);
@@ -143,7 +144,8 @@ impl Flow {
         loop {
             match self.socket.recv(&mut buffer) {
                 Ok(length) => {
-                    let (response, server) = (&buffer[..length], self.server);
+                    let response = &buffer[..length];
+                    let server = self.server;
                     assert!(response[3] & 0x0f == 0 && response[7] == 3, "{server} returned {response:02x?}");
                     let round = usize::from(u16::from_be_bytes([response[0], response[1]]));
                     assert!(!self.is_answered[round], "{server} answered query {round} twice");

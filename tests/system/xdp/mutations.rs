@@ -69,7 +69,8 @@ fn normalized(response: &[u8]) -> Vec<u8> {
         }
     };
     let start = if number(4) == 0 { HEADER } else { end_of_name(HEADER) + 4 };
-    let (mut answers, mut end) = (Vec::new(), start);
+    let mut answers = Vec::new();
+    let mut end = start;
     for _ in 0..number(6) {
         let data = end_of_name(end) + 10;
         answers.push(&response[end..data + number(data - 2)]);
@@ -99,7 +100,8 @@ fn receive(socket: &UdpSocket, batch: &[Vec<u8>]) -> Vec<Vec<u8>> {
             let missing = batch.iter().zip(&responses).find(|(query, got)| gets_response(query) && got.is_empty());
             panic!("{socket:?} to {:?}: no response to {missing:02x?}", socket.peer_addr());
         };
-        let (response, index) = (&buffer[..length], usize::from(buffer[1]));
+        let response = &buffer[..length];
+        let index = usize::from(buffer[1]);
         let is_expected = batch.get(index).is_some_and(|query| query[0] == response[0] && gets_response(query));
         assert!(is_expected && responses[index].is_empty(), "{:?}: unexpected {response:02x?}", socket.peer_addr());
         responses[index] = response.to_vec();

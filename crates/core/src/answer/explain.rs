@@ -127,7 +127,8 @@ pub fn explain_service(
 ) -> Option<ServiceExplanation> {
     let (key, entry, is_replaced) = find_entry(table, query, zone, client_context)?;
     let service_view = ServiceView::new(table, entry, zone, client_context);
-    let (mut scratch, mut candidates) = (Scratch::new(), Vec::new());
+    let mut scratch = Scratch::new();
+    let mut candidates = Vec::new();
     service_view.gather_with(&mut scratch, || u8::MAX, |candidate, index| candidates.push((candidate, index)));
     let roles = CandidateRoles::new(&service_view, &scratch);
     let is_static = match zone.search_static(query, false) {
@@ -205,7 +206,8 @@ fn find_entry<'a>(
     let tree = HostTree { table, zone, client_context, query };
     let found = tree.find(tree.host_labels());
     let visible = found.and_then(|node| {
-        let (entry, prefix) = (node.entry?, if node.is_wildcard { &b"\x01*"[..] } else { &[] });
+        let entry = node.entry?;
+        let prefix = if node.is_wildcard { &b"\x01*"[..] } else { &[] };
         let key = zone.service_key(&[prefix, query.part(node.labels, zone.label_count())].concat())?;
         Some((key, entry, node.static_node.is_some_and(ZoneNode::replaces_service)))
     });

@@ -85,12 +85,14 @@ impl FastAnswer<'_> {
         if self.plain.qtype != rtype::A {
             return None;
         }
-        let (question_end, header) = (self.plain.end(), self.zone.a_record_header);
+        let question_end = self.plain.end();
+        let header = self.zone.a_record_header;
         // The assertion below ensures that the records fit.
         let records = buffer.get_mut(question_end..)?.first_chunk_mut::<MAX_UNIFORM_ANSWER>()?.as_chunks_mut().0;
         let candidates = EqualCandidates::new(table, entry, self.zone, random)?;
         let count = candidates.draw_into(records, |address| header.with_address(address), random);
-        let (length, counts) = (count * A_RECORD, [count as u16, 0, 0]);
+        let length = count * A_RECORD;
+        let counts = [count as u16, 0, 0];
         Some(finish(self.plain, self.use_subnet, RcodeClass::NoError, counts, 0, buffer, question_end + length))
     }
 
@@ -154,7 +156,8 @@ impl FastAnswer<'_> {
         };
         let client_context = client_context();
         let view = ServiceView::of_compact(table, entry, zone, client_context);
-        let (mut ranked, mut loads) = ([RankedAddress::default(); MAX_UNIFORM_CANDIDATES], CandidateLoads::default());
+        let mut ranked = [RankedAddress::default(); MAX_UNIFORM_CANDIDATES];
+        let mut loads = CandidateLoads::default();
         let ranking = view.rank_uniform(&mut ranked, &mut loads, random);
         let (length, counts) = match port {
             Some(port) => {
@@ -163,7 +166,8 @@ impl FastAnswer<'_> {
                 (length, [count, 0, count])
             }
             None => {
-                let (addresses, header) = (ranking.draw_addresses(random), ARecordHeader::new(view.ttl));
+                let addresses = ranking.draw_addresses(random);
+                let header = ARecordHeader::new(view.ttl);
                 for (record, address) in space.as_chunks_mut().0.iter_mut().zip(addresses) {
                     *record = header.with_address(address.bits());
                 }
@@ -306,7 +310,8 @@ fn write_negative(
     rcode: RcodeClass,
     buffer: &mut [u8],
 ) -> Option<usize> {
-    let (soa, space) = (zone.soa(), available_space(plain, use_subnet, buffer)?);
+    let soa = zone.soa();
+    let space = available_space(plain, use_subnet, buffer)?;
     let ttl = if rcode == RcodeClass::NxDomain { zone.nxdomain_ttl() } else { zone.nodata_ttl() };
     write_soa(soa, space.get_mut(..soa.octet_count())?, pointer_to(HEADER_LENGTH + apex), ttl);
     Some(finish(plain, use_subnet, rcode, [0, 1, 0], 0, buffer, plain.end() + soa.octet_count()))

@@ -215,8 +215,10 @@ impl<'a> AnswerBuilder<'a, '_> {
         self.writer.set_authoritative(true);
         for link in 0..MAX_ALIASES {
             owners[link] = owner;
-            let (hash, entry) = (self.hash.take(), self.entry.take());
-            let (client_context, address) = (self.client_context, self.address);
+            let hash = self.hash.take();
+            let entry = self.entry.take();
+            let client_context = self.client_context;
+            let address = self.address;
             let search = ZoneSearch { table, zone, client_context, address, query, qtype, hash, entry };
             let mut tie_breaker = TieBreaker { random: &mut *self.random, client: self.effective_address };
             self.scratch.is_signed = zone.keys.is_some() && self.signing.is_some();
@@ -406,8 +408,10 @@ impl<'a> AnswerBuilder<'a, '_> {
         self.fails_open = rrset.fails_open();
         let mut affinity_random = Random::new(affinity.unwrap_or_default());
         let random = if affinity.is_some() { &mut affinity_random } else { &mut *self.random };
-        let (writer, scratch) = (&mut self.writer, &mut *self.scratch);
-        let (apex, ttl) = (zone.apex().as_wire(), rrset.ttl(view));
+        let writer = &mut self.writer;
+        let scratch = &mut *self.scratch;
+        let apex = zone.apex().as_wire();
+        let ttl = rrset.ttl(view);
         if !(RrsetEncoder { view, scratch, random, affinity, writer, owner, service, apex, ttl }).write(rrset) {
             self.writer.set_truncated();
         }

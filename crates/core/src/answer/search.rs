@@ -128,7 +128,8 @@ impl<'a> ZoneSearch<'a, '_, '_> {
                 StaticMatch::ClosestEncloser { labels } => encloser = Some(labels),
             }
         }
-        let (mut may_be_unsynced, mut service_encloser) = (false, 0);
+        let mut may_be_unsynced = false;
+        let mut service_encloser = 0;
         if zone.has_services() && relative_labels >= 1 {
             may_be_unsynced = table.has_unsynced_clusters() && self.may_be_unsynced();
             match self.search_services(static_node, scratch, tie_breaker) {
@@ -164,7 +165,8 @@ impl<'a> ZoneSearch<'a, '_, '_> {
     #[cold]
     fn may_be_unsynced(self) -> bool {
         let ZoneSearch { table, zone, query, .. } = self;
-        let (apex_labels, label_count) = (zone.label_count(), query.label_count());
+        let apex_labels = zone.label_count();
+        let label_count = query.label_count();
         let label = |n| first_label(query, apex_labels + n);
         let cluster = match label_count - apex_labels {
             1 | 2 => None,
@@ -184,7 +186,8 @@ impl<'a> ZoneSearch<'a, '_, '_> {
     #[cold]
     fn is_port_of_known_service(self, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> bool {
         let ZoneSearch { table, zone, client_context, query, .. } = self;
-        let (apex_labels, labels) = (zone.label_count(), zone.label_count() + 2);
+        let apex_labels = zone.label_count();
+        let labels = zone.label_count() + 2;
         if query.label_count() == labels || Protocol::from_label(first_label(query, labels + 1)).is_none() {
             return false;
         }

@@ -32,7 +32,9 @@ pub(super) struct SigningBuffers {
 
 impl SigningBuffers {
     pub fn new() -> SigningBuffers {
-        let (types, owner, rdata) = (Vec::with_capacity(32), Vec::with_capacity(512), Vec::with_capacity(512));
+        let types = Vec::with_capacity(32);
+        let owner = Vec::with_capacity(512);
+        let rdata = Vec::with_capacity(512);
         SigningBuffers { rrset: CanonicalRrset::new(), types, owner, rdata }
     }
 }
@@ -103,7 +105,8 @@ impl Signer<'_, '_, '_> {
         is_zone_cut: bool,
         ttl: u32,
     ) -> Result<(), SigningError> {
-        let (name, next) = (owner.name, &mut self.buffers.rdata);
+        let name = owner.name;
+        let next = &mut self.buffers.rdata;
         next.clear();
         let has_next = match is_zone_cut {
             true => push_next_sibling(
@@ -120,7 +123,8 @@ impl Signer<'_, '_, '_> {
     /// Proves that neither `label` nor a wildcard exists below `encloser`.
     pub fn deny_name(&mut self, label: &[u8], encloser: Owner<'_>, ttl: u32) -> Result<(), SigningError> {
         for label in [label, b"*"].into_iter().skip(usize::from(label == b"*")) {
-            let (span, mut owner) = (Span { label, parent: encloser.name }, std::mem::take(&mut self.buffers.owner));
+            let span = Span { label, parent: encloser.name };
+            let mut owner = std::mem::take(&mut self.buffers.owner);
             owner.clear();
             self.buffers.rdata.clear();
             self.buffers.types.clear();
@@ -174,7 +178,8 @@ impl Signer<'_, '_, '_> {
         class: Option<NameClass>,
     ) -> Result<(), SigningError> {
         let Signer { table, zone, client_context, .. } = *self;
-        let (rrset, signer) = (&mut self.buffers.rrset, zone.name().as_wire());
+        let rrset = &mut self.buffers.rrset;
+        let signer = zone.name().as_wire();
         let length = RRSIG_HEADER + signer.len() + SIGNATURE_LENGTH;
         for key in self.keys.signers(rrset.rtype()) {
             let record = self.writer.reserve_records(section, RR_HEADER + length, 1).ok_or(SigningError::NoSpace)?;

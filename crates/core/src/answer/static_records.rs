@@ -16,7 +16,8 @@ pub fn write_static(
     section: MessageSection,
     owner: usize,
 ) -> bool {
-    let (mut body, mut count) = (rrsets.body(rrset), rrset.count());
+    let mut body = rrsets.body(rrset);
+    let mut count = rrset.count();
     let is_complete = body.len() <= writer.free_space();
     if !is_complete {
         (body, count) = fitting_records(body, writer.free_space());
@@ -66,7 +67,8 @@ pub(super) fn write_soa(soa: &NegativeSoa, target: &mut [u8], zone: [u8; 2], ttl
 
 /// Returns the longest prefix of whole `records` that fits into `space` octets, and the number of records in it.
 fn fitting_records(records: &[u8], space: usize) -> (&[u8], u16) {
-    let (mut end, mut count) = (0, 0);
+    let mut end = 0;
+    let mut count = 0;
     while end < records.len() {
         let next = end + RR_HEADER + usize::from(read_u16(records, end + 10));
         if next > space {

@@ -373,10 +373,11 @@ impl BalancerNameTracker {
             is_logged |= cluster.unresolved < MAX_LOGGED_HOSTNAMES;
         }
         let accepted = accept_missing_families(state, answer);
-        let (mut wait, mut changed) =
-            (Duration::from_secs(MAX_LOOKUP_TTL.into()), std::mem::take(&mut state.has_late_services));
+        let mut wait = Duration::from_secs(MAX_LOOKUP_TTL.into());
+        let mut changed = std::mem::take(&mut state.has_late_services);
         for (n, result) in accepted.into_iter().enumerate() {
-            let (family, name) = (&mut state.families[n], FAMILIES[n]);
+            let family = &mut state.families[n];
+            let name = FAMILIES[n];
             match result {
                 Ok(mut resolved) => {
                     let count = resolved.addresses.len();

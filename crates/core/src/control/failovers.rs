@@ -72,10 +72,12 @@ impl Control {
             Some(index) if change.key.is_some() && self.open_events[index].last.key == change.key => return,
             Some(index) => self.open_events.remove(index),
             None => {
-                let (name, cause) = (self.cluster_name(cluster).clone(), general_cause(fault, is_recovery));
+                let name = self.cluster_name(cluster).clone();
+                let cause = general_cause(fault, is_recovery);
                 let event =
                     TrafficEvent { is_standby: true, ..TrafficEvent::new(self.clock(), name, is_recovery, cause) };
-                let (last, opened) = (change.clone(), self.now);
+                let last = change.clone();
+                let opened = self.now;
                 OpenEvent { event, last, changes: 0, causes: BTreeSet::new(), opened, closes: opened }
             }
         };

@@ -37,8 +37,9 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
         scrape.counter("signpost_hostname_lookup_failures_total", help, &[("family", family)], count);
     }
     for TrackedDirective { cluster, directive, phase, .. } in control.directives().tracked(now) {
-        let (cluster, action, phase) =
-            (control.cluster_name(cluster).as_str(), directive.action.as_str(), phase.label());
+        let cluster = control.cluster_name(cluster).as_str();
+        let action = directive.action.as_str();
+        let phase = phase.label();
         let help = "Directives (orders of operators, such as a drain) by cluster, action and phase.";
         scrape.gauge("signpost_directives", help, &[("cluster", cluster), ("action", action), ("phase", phase)], 1_u64);
     }
@@ -60,7 +61,8 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
 
 fn write_cluster_metrics(control: &Control, scrape: &mut Scrape) {
     for (id, cluster) in control.config().clusters_with_ids() {
-        let (state, labels) = (control.cluster(id), &[("cluster", cluster.name.as_str())]);
+        let state = control.cluster(id);
+        let labels = &[("cluster", cluster.name.as_str())];
         let help = "1 once all kinds of a cluster's objects were listed.";
         scrape.gauge("signpost_cluster_synced", help, labels, state.is_synced);
         let help = "1 while a cluster's data comes from its snapshot and its API server has not confirmed it.";

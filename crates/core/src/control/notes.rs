@@ -82,7 +82,8 @@ impl NoteLog {
         let origins = service.backends.iter().filter_map(|backend| backend.origin.as_deref());
         let route = origins.flat_map(|origin| &origin.routes).next();
         for note in omissions.by_ref().take(MAX_PER_SERVICE) {
-            let (reason, sentence) = (note.category().label(), note_sentence(config, &service.key, note));
+            let reason = note.category().label();
+            let sentence = note_sentence(config, &service.key, note);
             let route = route.filter(|_| note.subject.is_none()).map(ToString::to_string);
             if is_harmless { info!(reason, "{sentence}") } else { warn!(reason, route, "{sentence}") }
         }
@@ -124,7 +125,8 @@ mod tests {
             ),
         };
         let key = |n: u8| crate::test_support::key("ns", &format!("s{n}"));
-        let (mut notes, mut expected) = (Notes::default(), BTreeMap::<FederatedKey, Vec<Note>>::new());
+        let mut notes = Notes::default();
+        let mut expected = BTreeMap::<FederatedKey, Vec<Note>>::new();
         for step in 0..200_u8 {
             // The number and the categories of a service's notes change with each step.
             let mut current: Vec<Note> =

@@ -175,7 +175,8 @@ impl Overrides {
 
     /// Returns the profile of a host name with its own directives, load, waits, verdicts and notes.
     fn profile(&self, service: &FederatedService, waits: &NameWaits) -> Option<NameProfile> {
-        let (key, mut profile) = (&service.key, service.profile.clone()?);
+        let key = &service.key;
+        let mut profile = service.profile.clone()?;
         profile.add(service.backends.len());
         for backend in &service.backends {
             let DirectiveEffect { drained, shifted_share, forced_up, short_ttl } =

@@ -61,7 +61,8 @@ pub(super) fn replace_own_targets(
 ) -> BTreeSet<FederatedKey> {
     let mut targets = BTreeMap::new();
     for backend in &mut service.backends {
-        let (mut pending, mut followed) = (std::mem::take(&mut backend.hostnames), Vec::<Arc<str>>::new());
+        let mut pending = std::mem::take(&mut backend.hostnames);
+        let mut followed = Vec::<Arc<str>>::new();
         let mut next = 0;
         while let Some(name) = pending.get(next).cloned() {
             next += 1;

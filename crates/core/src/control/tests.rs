@@ -401,7 +401,9 @@ fn a_cluster_whose_services_become_unready_at_once_comes_last() {
         control.apply_all(cluster, load_balancers(cluster as u8, 0..12));
         control.apply_all(cluster, slices(12, true));
     }
-    let (a, b, own) = ([104, 0, 0, 0], [104, 1, 0, 0], [10, 0, 0, 1]);
+    let a = [104, 0, 0, 0];
+    let b = [104, 1, 0, 0];
+    let own = [10, 0, 0, 1];
     let external = || query_addresses(&reader, View::External, "s0.ns");
     let internal = || query_addresses(&reader, View::Internal(ClusterId(1)), "s0.ns");
     let held = |control: &Control| control.metric("signpost_cluster_held_readiness", &[])[0].unwrap() as u64;

@@ -45,10 +45,12 @@ pub fn summarize_votes<'a>(votes: impl Iterator<Item = (&'a ProbedAddress, Vote)
 
 /// Returns a part with its size in bytes, or `None` if it exceeds a whole ballot.
 fn summarize_part(key: PartKey<'_>, by_vote: &[Vec<&ProbedAddress>; 3]) -> Option<(BallotPart, usize)> {
-    let ((cluster, family, shared), count) = (key, |vote: &Vote| by_vote[*vote as usize].len());
+    let (cluster, family, shared) = key;
+    let count = |vote: &Vote| by_vote[*vote as usize].len();
     let candidates = Vote::ALL.into_iter().filter(|vote| *vote != Vote::Down || count(vote) > MAX_LISTED_DOWN_VOTES);
     let vote = candidates.max_by_key(count)?;
-    let (mut exceptions, mut size) = (BTreeMap::new(), PART_OVERHEAD + cluster.as_str().len());
+    let mut exceptions = BTreeMap::new();
+    let mut size = PART_OVERHEAD + cluster.as_str().len();
     for other in Vote::ALL.into_iter().filter(|other| *other != vote) {
         for text in by_vote[other as usize].iter().map(ToString::to_string) {
             size += text.len() + EXCEPTION_OVERHEAD;

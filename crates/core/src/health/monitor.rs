@@ -215,7 +215,8 @@ impl HealthMonitor {
             return;
         }
         self.ballots.get_or_insert_default().set_voters(self.config.voters());
-        let (voters, needed) = (self.voters().len(), self.votes_needed());
+        let voters = self.voters().len();
+        let needed = self.votes_needed();
         if needed > voters {
             warn!(voters, needed, "too few clusters vote on health, so no failed address can be removed from answers");
         }
@@ -389,7 +390,8 @@ impl HealthMonitor {
     /// Returns the state of a cluster's addresses for its snapshot.
     pub fn save(&self, cluster: &Label) -> Vec<SavedHealth> {
         let save = |(address, state): (&ProbedAddress, &AddressState)| {
-            let (reached, health) = (state.was_reached, state.health());
+            let reached = state.was_reached;
+            let health = state.health();
             let failure = state.result.filter(|_| state.fails_here() && health != Health::Up);
             (reached || health != Health::Up).then(|| SavedHealth {
                 address: address.to_string(),
@@ -424,9 +426,11 @@ impl HealthMonitor {
         let failure = state.fails_here().then(|| self.targets.failure(&state.probes)).flatten();
         let is_new = std::mem::replace(&mut state.failure, failure.clone()) != failure;
         let Some(reason) = failure.filter(|_| is_new) else { return };
-        let (cluster, state) = (&address.cluster, &self.addresses[address]);
+        let cluster = &address.cluster;
+        let state = &self.addresses[address];
         if self.failure_log.admit(Some(cluster), &reason, now) {
-            let (address, probe) = (address.to_string(), state.describe_probe());
+            let address = address.to_string();
+            let probe = state.describe_probe();
             info!(%cluster, address, probe, reason = &*reason, "probe fails");
         }
         self.warn_if_misconfigured(address, now);
@@ -436,7 +440,8 @@ impl HealthMonitor {
         let state = &self.addresses[address];
         let Some(reason) = state.failure.clone() else { return };
         if self.is_misconfigured(address, state) && self.failure_log.admit(None, &reason, now) {
-            let (address, probe) = (address.to_string(), state.describe_probe());
+            let address = address.to_string();
+            let probe = state.describe_probe();
             warn!(
                 address,
                 probe,
@@ -541,11 +546,12 @@ impl HealthMonitor {
         let has_failed_here = vote == Vote::Down && was_reached;
         let verdict = old.verdict.next(tally, self.votes_needed(), has_failed_here, now);
 
-        let (state, effects) =
-            (self.addresses.get_mut(address).expect("the address was found above"), &mut self.effects);
+        let state = self.addresses.get_mut(address).expect("the address was found above");
+        let effects = &mut self.effects;
         // While an address fails, answers also depend on these facts.
         let evidence = |state: &AddressState| (state.is_reachable(), state.has_worked(), state.failed_request());
-        let (before, old_evidence) = (state.verdict, evidence(state));
+        let before = state.verdict;
+        let old_evidence = evidence(state);
         if tally.down > state.tally.down && vote != Vote::Down && !defect!(VotesDoNotHurry) {
             effects.commands.extend(state.probes.iter().cloned().map(ProberCommand::Hurry));
         }
@@ -750,7 +756,8 @@ impl HealthMonitor {
 
     pub fn write_metrics(&self, scrape: &mut Scrape) {
         for (health, count) in Health::ALL.into_iter().zip(self.counts()) {
-            let (label, changes) = (health.label(), self.transitions[health as usize]);
+            let label = health.label();
+            let changes = self.transitions[health as usize];
             scrape.gauge("signpost_health_addresses", "Probed addresses by verdict.", &[("health", label)], count);
             let help = "Changes of the verdicts on addresses, by the new verdict.";
             scrape.counter("signpost_health_transitions_total", help, &[("to", label)], changes);

@@ -299,7 +299,8 @@ impl ProbeHistory {
         time: Range<Moment>,
         thresholds: ProbeThresholds,
     ) -> Option<ProbeState> {
-        let (ProbeResult { success, is_declined, connection }, before) = (result, self.state);
+        let ProbeResult { success, is_declined, connection } = result;
+        let before = self.state;
         if let Handshake::Established(sample) = connection {
             self.round_trip = Some(sample);
         }
@@ -409,7 +410,9 @@ mod tests {
     #[test]
     fn a_target_in_a_steady_state_gets_at_most_one_probe_per_second() {
         for success in [true, false] {
-            let (mut history, mut random, mut start) = (ProbeHistory::default(), Random::new(1), Moment::default());
+            let mut history = ProbeHistory::default();
+            let mut random = Random::new(1);
+            let mut start = Moment::default();
             for n in 0..1000 {
                 history.record(ProbeResult::accepted_if(success), start..start, THRESHOLDS);
                 // Not even the votes of other clusters raise the rate.
@@ -426,7 +429,8 @@ mod tests {
         let at = |millis| Moment(Duration::from_millis(millis));
         for (connection, third_probe) in [(Handshake::Established(Duration::ZERO), 2000), (Handshake::NoResponse, 1400)]
         {
-            let (mut history, mut random) = (ProbeHistory::default(), Random::new(1));
+            let mut history = ProbeHistory::default();
+            let mut random = Random::new(1);
             history.record(ProbeResult { success: false, is_declined: false, connection }, at(0)..at(600), THRESHOLDS);
             assert!(history.schedule(RULES, &mut random) <= at(600), "the first failure is repeated at once");
             history.record(ProbeResult::accepted_if(false), at(600)..at(600), THRESHOLDS);

@@ -243,9 +243,11 @@ impl WaitTracker {
             WAIT_OVERHEAD + wait.cluster.as_str().len() + wait.name.as_ref().map_or(0, |name| name.to_string().len())
         };
         let clusters: BTreeSet<&Label> = self.own.keys().map(|(cluster, _)| cluster).collect();
-        let (mut all, limit) = (Vec::new(), Ballot::MAX_SIZE / clusters.len().max(1));
+        let mut all = Vec::new();
+        let limit = Ballot::MAX_SIZE / clusters.len().max(1);
         for cluster in clusters {
-            let (mut waits, mut failures) = (Vec::new(), Vec::new());
+            let mut waits = Vec::new();
+            let mut failures = Vec::new();
             for (name, wait) in self.of_cluster(cluster) {
                 let (list, time) = match wait {
                     Wait::Failing(time) => (&mut failures, time),

@@ -495,7 +495,8 @@ impl ClusterObjects {
         mut apply: impl FnMut(&mut ClusterObjects, T),
     ) {
         self.entries.reserve(objects.len().saturating_sub(self.entries.len()));
-        let (mut objects, mut hashes) = (objects.into_iter(), Vec::new());
+        let mut objects = objects.into_iter();
+        let mut hashes = Vec::new();
         while !objects.as_slice().is_empty() {
             let next = objects.as_slice().iter().take(PREFETCH_BATCH);
             hashes.clear();
@@ -605,7 +606,8 @@ impl ClusterObjects {
         let owner = ServiceKey { namespace: first.namespace.clone(), name: first.service.clone() };
         let arena = new_arena();
         let is_known = arena.alloc_slice_fill_copy(slices.len(), false);
-        let (mut count, mut room) = (0, self.max_endpoints);
+        let mut count = 0;
+        let mut room = self.max_endpoints;
         for stored in self.entries.read(&EntryKey::new(&owner)).slices.iter() {
             count += 1;
             match slices.binary_search_by_key(&stored.name, |slice| slice.name.as_bytes()) {
@@ -749,7 +751,8 @@ impl ClusterObjects {
             return;
         }
         let was_ready = pending.was_ready(key, old.readiness(self.rules_if(pending.had_slices, key)));
-        let (old_state, may_wait) = (old.endpoint_state(), was_ready && !old.lacks_slices());
+        let old_state = old.endpoint_state();
+        let may_wait = was_ready && !old.lacks_slices();
         let new = StoredEntry { service: old.service.clone(), slices };
         if new.is_headless() {
             pending.mark_changed(key);

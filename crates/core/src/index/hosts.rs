@@ -359,7 +359,8 @@ impl HostObjects {
             let addresses = gateway.into_iter().flat_map(|own| Address::all([&own.addresses, &own.annotations.target]));
             addresses.map(|address| (self.hash(address), Some(key.clone()))).collect::<Vec<_>>()
         };
-        let (old_links, new_links) = (links(self.gateways.by_key.get(key)), links(gateway.as_ref()));
+        let old_links = links(self.gateways.by_key.get(key));
+        let new_links = links(gateway.as_ref());
         // The annotation `hostname` of a Service has less effect while that Service belongs to a gateway.
         let services = old_links
             .iter()

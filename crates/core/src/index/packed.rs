@@ -105,7 +105,8 @@ impl EntryKey {
     }
 
     pub fn from_labels(namespace: &Label, name: &Label) -> EntryKey {
-        let (namespace, name) = (namespace.as_bytes(), name.as_bytes());
+        let namespace = namespace.as_bytes();
+        let name = name.as_bytes();
         let mut bytes = [0; 2 * (MAX_LABEL_LENGTH + 1)];
         bytes[..namespace.len()].copy_from_slice(namespace);
         let at = namespace.len() + 1;

@@ -98,7 +98,8 @@ impl<'a> AllServices<'a> {
             self.fixed.extend(&key, service).as_ref().or(service).into_iter().for_each(&mut each);
         };
         let ahead = |count| self.entries.iter().skip(count).map(|keyed| keyed.entry);
-        let (mut next, mut later) = (ahead(PREFETCH_DISTANCE), ahead(2 * PREFETCH_DISTANCE));
+        let mut next = ahead(PREFETCH_DISTANCE);
+        let mut later = ahead(2 * PREFETCH_DISTANCE);
         each_key(&self.entries, self.imported, |key, keyed| {
             // Entries in key order are scattered in memory. The pointer in an entry must be in the cache before
             // the bytes behind it can be prefetched.

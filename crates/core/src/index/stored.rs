@@ -115,7 +115,8 @@ impl StoredEntry<'_> {
             return Readiness { ready, is_unmanaged: !service.has_selector, ..Readiness::default() };
         }
         let required = if rules.unready_endpoints { EndpointState::Unready } else { EndpointState::Ready };
-        let (mut incomplete, mut is_starting) = (Vec::new(), false);
+        let mut incomplete = Vec::new();
+        let mut is_starting = false;
         for slice in self.slices.iter() {
             // Kubernetes lists the ports in the order of the Service.
             if slice.state < required {

@@ -73,7 +73,8 @@ impl ClusterTimes {
     /// Clusters in the same region come first, because traffic between regions costs more. A cluster without a measurement
     /// gets the usual time for its distance, or else the time that it has measured in the opposite direction, or comes last.
     pub fn distance_ranks(&self, config: &Config, from: ClusterId) -> Box<[u8]> {
-        let (here, distances) = (config.cluster(from).location(), config.location.region_distances());
+        let here = config.cluster(from).location();
+        let distances = config.location.region_distances();
         let by_distance = location::distance_ranks(&here, &config.cluster_sites(), &distances);
         if !self.decide_order(config, from) {
             return by_distance;

@@ -117,7 +117,9 @@ mod tests {
 
     /// Returns each change of the time as second and milliseconds, for one sample every 10 s.
     fn changes(samples: impl IntoIterator<Item = f64>) -> Vec<(Seconds, f64)> {
-        let (mut window, mut known, mut changes) = (Window::default(), None::<Measurement>, Vec::new());
+        let mut window = Window::default();
+        let mut known = None::<Measurement>;
+        let mut changes = Vec::new();
         for (now, sample) in (0..).step_by(10).zip(samples) {
             let Some(new) = window.add(sample.into(), known, now) else { continue };
             if known.replace(new).is_none_or(|old| old.time != new.time) {

@@ -139,8 +139,8 @@ fn a_load_object_expires_unless_it_is_published_again() {
 #[test]
 fn converge_gives_the_same_result_as_many_steps() {
     for fraction in [0.5, 0.75, 0.95, 1.0] {
-        let (mut stepwise, mut converged) =
-            (LoadTracker::new(SheddingRules::new(TTL)), LoadTracker::new(SheddingRules::new(TTL)));
+        let mut stepwise = LoadTracker::new(SheddingRules::new(TTL));
+        let mut converged = LoadTracker::new(SheddingRules::new(TTL));
         for loads in [&mut stepwise, &mut converged] {
             loads.record(&subject(0), load(fraction), LoadSource::Annotation, moment(0));
             loads.record(&LoadSubject::Cluster(ClusterId(0)), load(0.9), LoadSource::Annotation, moment(0));

@@ -37,7 +37,8 @@ impl Coordinates {
 
     /// Returns the great-circle distance in whole kilometres (haversine formula).
     pub fn kilometers_to(self, other: Coordinates) -> u32 {
-        let (here, there) = (self.latitude.to_radians(), other.latitude.to_radians());
+        let here = self.latitude.to_radians();
+        let there = other.latitude.to_radians();
         let north = (there - here) / 2.0;
         let east = (other.longitude - self.longitude).to_radians() / 2.0;
         let square = north.sin().powi(2) + here.cos() * there.cos() * east.sin().powi(2);
@@ -56,8 +57,9 @@ mod tests {
 
     #[test]
     fn known_distances_are_correct() {
-        let (new_york, london, tokyo) =
-            (coordinates(40.71, -74.01), coordinates(51.51, -0.13), coordinates(35.68, 139.69));
+        let new_york = coordinates(40.71, -74.01);
+        let london = coordinates(51.51, -0.13);
+        let tokyo = coordinates(35.68, 139.69);
         for (one, other, expected) in [
             (new_york, new_york, 0),
             (new_york, london, 5_570),

@@ -26,7 +26,9 @@ pub type RoundTrips = Vec<(ClusterId, Duration)>;
 pub fn ranks_by_time(round_trips: &[(ClusterId, Duration)], cluster_count: usize) -> Box<[u8]> {
     let mut sorted = round_trips.to_vec();
     sorted.sort_by_key(|(_, time)| *time);
-    let (mut ranks, mut rank, mut limit) = (vec![MAX_DISTANCE_RANK + 1; cluster_count], OTHER_REGION - 1, None);
+    let mut ranks = vec![MAX_DISTANCE_RANK + 1; cluster_count];
+    let mut rank = OTHER_REGION - 1;
+    let mut limit = None;
     for (cluster, time) in sorted {
         if limit.is_none_or(|limit| time > limit) {
             rank = (rank + 1).min(MAX_DISTANCE_RANK);

@@ -67,7 +67,8 @@ impl ClientTable {
     pub fn new<'a>(
         clusters: impl IntoIterator<Item = (ClusterId, &'a [IpNet])>,
     ) -> Result<ClientTable, Box<ClientCidrOverlap>> {
-        let (mut v4, mut v6) = (Vec::new(), Vec::new());
+        let mut v4 = Vec::new();
+        let mut v6 = Vec::new();
         for (cluster, nets) in clusters {
             for &net in nets {
                 match unmapped(net) {

@@ -53,7 +53,8 @@ impl PrefixMap {
 
     /// Builds the map from the ranges of each address family.
     fn from_ranges(v4: &[ValueRange<u128>], v6: &[ValueRange<u128>]) -> PrefixMap {
-        let ((v4, _), (v6, lower)) = (split_halves(v4), split_halves(v6));
+        let (v4, _) = split_halves(v4);
+        let (v6, lower) = split_halves(v6);
         PrefixMap { table: RangeTable::new(&v4, &v6), lower: lower.into() }
     }
 
@@ -147,7 +148,8 @@ pub(super) struct ValueRange<W> {
 
 /// Converts prefixes to adjacent ranges, one list for IPv4 and one for IPv6. IPv4 addresses fill the upper 32 bits.
 pub(super) fn address_ranges(prefixes: impl IntoIterator<Item = (IpNet, u16)>) -> [Vec<ValueRange<u128>>; 2] {
-    let (mut v4, mut v6) = (Vec::new(), Vec::new());
+    let mut v4 = Vec::new();
+    let mut v6 = Vec::new();
     for (net, value) in prefixes {
         match super::unmapped(net) {
             IpNet::V4(n) => {
@@ -251,7 +253,8 @@ fn most_common_value(ranges: impl Iterator<Item = (u16, u128)>) -> u16 {
 
 /// Splits IPv6 ranges into two lists: ranges of whole /64 networks, and ranges inside the /64s that have several values.
 fn split_halves(all: &[ValueRange<u128>]) -> (Vec<ValueRange<u64>>, Vec<ValueRange<u128>>) {
-    let (mut upper, mut lower) = (Vec::new(), Vec::<ValueRange<u128>>::new());
+    let mut upper = Vec::new();
+    let mut lower = Vec::<ValueRange<u128>>::new();
     let mut before = 0;
     for (n, &ValueRange { first, value }) in all.iter().enumerate() {
         let half = upper_half(first);

@@ -88,7 +88,8 @@ impl RangeTable {
         if bits == FOUND {
             return (progress, self.lines.as_ptr().cast());
         }
-        let (mut entry, mut bits) = (self.tables[next as usize], bits.get());
+        let mut entry = self.tables[next as usize];
+        let mut bits = bits.get();
         while entry & RESULT == TABLE {
             let next = child_index(entry, address.wrapping_shl(bits));
             (entry, bits) = (self.tables[next], bits + width(entry));
@@ -106,13 +107,15 @@ impl RangeTable {
         if entry & RESULT == RESULT {
             return (entry as u16, (entry >> u16::BITS) as u8);
         }
-        let (RangeLine { ends, values }, bits) = (&self.lines[line_index(entry)], entry >> INDEX_BITS);
+        let RangeLine { ends, values } = &self.lines[line_index(entry)];
+        let bits = entry >> INDEX_BITS;
         let address = order_preserving_i32((address.wrapping_shl(bits) >> 32) as u32);
         let ended = ends[1..RANGES_PER_LINE].iter().map(|end| u32::from(*end < address)).sum::<u32>() as usize;
         // The first and the last range of a block each have a neighbour outside of the block. The block's
         // address at the opposite end replaces this neighbour. It is beyond the range's other neighbour, so
         // it does not change the result.
-        let (before, next) = (ends[ended], ends[ended + 1].wrapping_add(1));
+        let before = ends[ended];
+        let next = ends[ended + 1].wrapping_add(1);
         let differs = ((address ^ before) as u32).min((address ^ next) as u32) | 1;
         (values[ended], (bits + u32::BITS - differs.ilog2()) as u8)
     }

@@ -57,7 +57,8 @@ fn position(ranges: &Ranges, address: u128) -> usize {
 
 /// Converts nested prefixes to the ranges of IPv4 and of IPv6.
 fn flatten(layer: Vec<(IpNet, Selectors)>) -> [Ranges; 2] {
-    let (mut values, mut numbers) = (vec![0], HashMap::from([(0, 0)]));
+    let mut values = vec![0];
+    let mut numbers = HashMap::from([(0, 0)]);
     let number = |(net, selectors)| {
         let number = numbers.entry(selectors).or_insert_with(|| {
             values.push(selectors);

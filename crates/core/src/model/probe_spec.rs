@@ -251,7 +251,8 @@ pub fn is_grpc_route(text: &str) -> bool {
 fn parse_status_range(text: &str) -> Option<(u16, u16)> {
     let status = |text: &str| text.parse().ok().filter(|status| (100..=599).contains(status));
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (status(first)?, status(last)?);
+    let first = status(first)?;
+    let last = status(last)?;
     (first <= last).then_some((first, last))
 }
 

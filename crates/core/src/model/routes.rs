@@ -306,7 +306,8 @@ impl NamespaceSelector {
 
     /// Returns the selector for exactly these namespaces.
     pub fn only(names: &[&Label]) -> NamespaceSelector {
-        let (key, values) = (Self::NAME_LABEL.to_owned(), Some(names.iter().map(ToString::to_string).collect()));
+        let key = Self::NAME_LABEL.to_owned();
+        let values = Some(names.iter().map(ToString::to_string).collect());
         NamespaceSelector(vec![LabelRequirement { key, values, is_negated: false }])
     }
 

@@ -119,7 +119,8 @@ impl<'a> ServiceView<'a> {
             }
             AddressSource::Host(offset) => (self.entry.host(offset as usize).addresses().family(v4), 0, true),
         };
-        let (order, healthy) = (scratch.address_order, span.count - suspect);
+        let order = scratch.address_order;
+        let healthy = span.count - suspect;
         let omitted = if healthy > 0 && limits.mode != AnswerMode::Ordered { suspect } else { 0 };
         let address = |n| {
             let index = if n < healthy { order.index(n, healthy) } else { n };
@@ -167,7 +168,8 @@ impl<'a> ServiceView<'a> {
         let merge = self.entry.shares_addresses();
         // Every mode returns at most this many addresses. Later ones are still needed if their weights are merged.
         let enough = if has_pods { max_count } else { usize::from(limits.max_addresses) };
-        let (mut group, mut best_count) = (0, 0);
+        let mut group = 0;
+        let mut best_count = 0;
         let lists_suspects = *max_penalty & SUSPECT_PENALTY != 0
             && (limits.mode == AnswerMode::Ordered
                 || !candidates.iter().any(|c| selection.includes(&c.state) && c.healthy_count(v4) > 0));

@@ -62,7 +62,8 @@ impl VisibleCandidate {
         let pods = proximity.reaches_pods && candidate.has(flag::PODS);
         let pods = if pods { NonZero::new(candidate.pods_at()) } else { None };
         // Health and aliases only concern ingress addresses.
-        let (mut health, mut aliases) = (IngressHealth::default(), None);
+        let mut health = IngressHealth::default();
+        let mut aliases = None;
         let addresses = if let Some(at) = pods {
             entry.pods(at.get()).addresses()
         } else if proximity.reaches_pods && candidate.has(flag::HEADLESS) {
@@ -132,7 +133,8 @@ impl VisibleCandidate {
             let follows = ready && !drained && (health == Health::Suspect || health == Health::Up && !reserve);
             (rank, if follows { Rank::new(Step::Reserve, true) } else { Rank::BEFORE_ALL })
         };
-        let (v4, v6) = (of_family(self.state.ipv4), of_family(!self.state.ipv6));
+        let v4 = of_family(self.state.ipv4);
+        let v6 = of_family(!self.state.ipv6);
         self.state.ranks = [v4.0, v6.0, v4.0.min(v6.0)];
         self.state.follows = [v4.1, v6.1, v4.1.max(v6.1)];
     }
@@ -155,7 +157,9 @@ impl VisibleCandidate {
     /// Returns the offsets of this cluster's IPv4 (`v4`) or IPv6 addresses in the service's encoded data. They are arranged
     /// by `order`, but those that fail probes come last.
     pub fn ordered_addresses(&self, v4: bool, order: AddressOrder) -> impl Iterator<Item = u32> {
-        let (span, healthy, suspect) = (self.addresses.family(v4), self.healthy_count(v4), self.suspect_count(v4));
+        let span = self.addresses.family(v4);
+        let healthy = self.healthy_count(v4);
+        let suspect = self.suspect_count(v4);
         let healthy_part = (0..healthy).map(move |n| order.index(n, healthy));
         let suspect_part = (0..suspect).map(move |n| healthy + order.index(n, suspect));
         healthy_part.chain(suspect_part).map(move |n| span.offset(n, v4))

@@ -408,7 +408,8 @@ mod tests {
     /// IPv6 that is down.
     fn candidates(list: &[&'static str]) -> Vec<NamedCandidate> {
         let state = |text: &'static str| {
-            let (ready, drained) = (text.contains('r'), text.contains('d'));
+            let ready = text.contains('r');
+            let drained = text.contains('d');
             let rank = |works| {
                 let step = if drained { Step::Reserve } else { Step::Working };
                 Rank::new(if ready && works { step } else { Step::Failing }, drained)

@@ -93,7 +93,8 @@ impl WeightScale {
     /// Returns the scale for `weights`, which must be above 0.
     #[inline]
     pub fn new(weights: impl Iterator<Item = u32>) -> WeightScale {
-        let (mut divisor, mut highest) = (0, 1);
+        let mut divisor = 0;
+        let mut highest = 1;
         for weight in weights {
             // Usually all weights are equal.
             if weight != divisor {
@@ -329,7 +330,10 @@ impl<'a> ServiceView<'a> {
     ) {
         scratch.swap_bands_by_load(random, |c| targets.selection.includes(&c.state) && !self.is_starting(c));
         scratch.draw_address_order(random, affinity);
-        let (mut count, mut longest, mut length, mut worst_priority) = (0, 0, 0, 0);
+        let mut count = 0;
+        let mut longest = 0;
+        let mut length = 0;
+        let mut worst_priority = 0;
         self.for_each_target(targets, scratch, |target| {
             let size = size(&target.name);
             (count, longest, length) = (count + 1, longest.max(size), length + size);
@@ -354,7 +358,9 @@ impl<'a> ServiceView<'a> {
     /// Finds the SRV priority at which an answer reaches `limit` records. Returns this priority, the number of records that
     /// have it, and the number of records with better priorities.
     fn find_sampled_priority(&self, targets: &Targets<'_>, scratch: &Scratch, limit: usize) -> (u16, usize, usize) {
-        let (mut priority, mut same, mut before) = (0, 0, 0);
+        let mut priority = 0;
+        let mut same = 0;
+        let mut before = 0;
         self.for_each_target(targets, scratch, |target| {
             if target.numbers[0] != priority {
                 if before + same > limit {

@@ -96,7 +96,8 @@ impl ServiceView<'_> {
     /// overloaded; load is then ignored.
     #[inline(always)]
     fn apply_load(&self, ranked: &mut [RankedAddress], loads: &mut CandidateLoads) -> bool {
-        let (mut any_bits, mut common_bits) = (0, Shedding::OVERLOADED);
+        let mut any_bits = 0;
+        let mut common_bits = Shedding::OVERLOADED;
         for (n, load) in self.entry.compact_loads().enumerate() {
             loads.0[n] = load;
             (any_bits, common_bits) = (any_bits | load, common_bits & load);
@@ -167,7 +168,8 @@ impl<'a> UniformTargets<'a> {
     /// Returns the name and the address of each target, best first.
     #[inline(always)]
     pub fn addresses(&self) -> impl ExactSizeIterator<Item = (TargetName<'a>, RankedAddress)> {
-        let (clusters, cluster_states) = (self.entry.uniform_clusters(), self.cluster_states);
+        let clusters = self.entry.uniform_clusters();
+        let cluster_states = self.cluster_states;
         self.ranked.iter().map(move |address| {
             let cluster = ClusterId(u16::from_le_bytes(clusters[address.index()]));
             (TargetName::for_cluster(&cluster_states[cluster.index()].wire_label), *address)
@@ -177,13 +179,16 @@ impl<'a> UniformTargets<'a> {
     /// Calls `visit` with each SRV target and its priority, weight and port, like [`ServiceView::for_each_target`].
     #[inline(always)]
     pub fn for_each(&self, mut visit: impl FnMut(TargetName<'a>, SrvNumbers)) {
-        let (ranked, loads, weight) = (self.ranked, self.loads, self.entry.uniform_weight());
+        let ranked = self.ranked;
+        let loads = self.loads;
+        let weight = self.entry.uniform_weight();
         let weights = |address: &RankedAddress| loads.scale_weight(weight, *address).max(1);
         // Without load, all weights are equal.
         let distinct = if self.ignores_load { &ranked[..1] } else { ranked };
         let scale = WeightScale::new(distinct.iter().map(weights));
         let common = self.ignores_load.then(|| scale.apply(weights(&ranked[0])));
-        let (mut priority, mut band) = (0, ranked[0].band());
+        let mut priority = 0;
+        let mut band = ranked[0].band();
         for (name, address) in self.addresses() {
             if address.band() != band {
                 (priority, band) = (priority + PRIORITY_STEP, address.band());
@@ -313,7 +318,8 @@ fn apply_impairments(
     ranked: &mut [RankedAddress],
     loads: &mut CandidateLoads,
 ) -> (u16, u16) {
-    let (mut any_bits, mut common_bits) = (0, Shedding::OVERLOADED);
+    let mut any_bits = 0;
+    let mut common_bits = Shedding::OVERLOADED;
     for ((address, load), (cluster, _)) in ranked.iter_mut().zip(&mut loads.0).zip(entry.uniform_candidates()) {
         let cluster_state = &cluster_states[cluster.index()];
         *load = Shedding::from_bits(*load).combine(cluster_state.shedding()).to_bits();
@@ -342,7 +348,8 @@ fn swap_bands_by_load(
     let next = band_length(ranked, first_band);
     if (first_band, next) == (1, 1) {
         // A branch on the random result would often be mispredicted.
-        let (first, second) = (ranked[0], ranked[1]);
+        let first = ranked[0];
+        let second = ranked[1];
         ranked[usize::from(swap)] = first;
         ranked[usize::from(!swap)] = second;
         1
@@ -371,7 +378,8 @@ fn has_ties(ranked: &[RankedAddress]) -> bool {
 fn shuffle_bands(ranked: &mut [RankedAddress], first_band: usize, count: usize, random: &mut Random) {
     let mut draws = SmallDraws::new(random);
     // A band needs no more draws if one address remains or `count` is reached.
-    let (mut n, mut remaining) = (0, first_band);
+    let mut n = 0;
+    let mut remaining = first_band;
     loop {
         while remaining > 1 && n < count {
             ranked.swap(n, n + draws.below(remaining as u32) as usize);

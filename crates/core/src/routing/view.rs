@@ -71,7 +71,8 @@ impl<'a> ServiceView<'a> {
         client_context: ClientContext<'a>,
     ) -> ServiceView<'a> {
         let policy = &zone.policy;
-        let (ttl, limits) = (policy.ttl, if client_context.is_internal() { policy.internal } else { policy.external });
+        let ttl = policy.ttl;
+        let limits = if client_context.is_internal() { policy.internal } else { policy.external };
         ServiceView {
             entry,
             proximities: client_context.proximities(),
@@ -109,17 +110,22 @@ impl<'a> ServiceView<'a> {
         let candidates = &mut scratch.candidates;
         candidates.clear();
         let mut summary = CandidateSummary::default();
-        let (mut has_pods, mut has_several_addresses) = (false, false);
-        let (mut max_penalty, mut has_aliases) = (0, false);
-        let (mut is_loaded, mut has_import) = (false, false);
+        let mut has_pods = false;
+        let mut has_several_addresses = false;
+        let mut max_penalty = 0;
+        let mut has_aliases = false;
+        let mut is_loaded = false;
+        let mut has_import = false;
         for mut candidate in self.entry.candidates_for(self.selectors) {
             let cluster = candidate.cluster();
             let proximity = self.proximities[cluster.index()];
             if !candidate.is_for(self.internal) {
                 continue;
             }
-            let (mut shedding, mut unresponsive) = (candidate.shedding(), false);
-            let (mut is_held, mut drain_share) = (false, 0);
+            let mut shedding = candidate.shedding();
+            let mut unresponsive = false;
+            let mut is_held = false;
+            let mut drain_share = 0;
             if !self.unimpaired {
                 let cluster_state = &self.cluster_states[cluster.index()];
                 if cluster_state.has_lost(candidate, self.entry) {
@@ -227,7 +233,8 @@ impl<'a> ServiceView<'a> {
 /// only drained clusters that are ready.
 #[cold]
 fn drain_shortens_ttl(entry: ServiceEntry<'_>, cluster_states: &[ClusterState]) -> bool {
-    let (mut has_drained, mut has_other) = (false, false);
+    let mut has_drained = false;
+    let mut has_other = false;
     for candidate in entry.candidates().filter(|c| !c.has(flag::IMPORT)) {
         let state = &cluster_states[candidate.cluster().index()];
         if state.has_short_ttl() {
@@ -252,7 +259,8 @@ fn invisibility(candidate: CandidateEntry, has_import: bool) -> Omission {
 /// Returns the summary of the active group, and whether one of its clusters sheds load, has several addresses of a family,
 /// and has aliases.
 fn summarize_group(candidates: &[VisibleCandidate]) -> (CandidateSummary, bool, bool, bool) {
-    let (mut summary, active) = (CandidateSummary::default(), || candidates.iter().filter(|c| c.state.has_address()));
+    let mut summary = CandidateSummary::default();
+    let active = || candidates.iter().filter(|c| c.state.has_address());
     active().for_each(|c| summary.add(&c.state));
     let is_loaded = active().any(|c| c.shedding != Shedding::default());
     (summary, is_loaded, active().any(VisibleCandidate::has_several_addresses), active().any(|c| c.aliases.is_some()))

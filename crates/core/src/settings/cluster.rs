@@ -46,7 +46,8 @@ pub struct ClusterConfig {
 impl ClusterConfig {
     /// Reads the entries of `clusters`. `votes` is the namespace of votes on health, or `None` if no cluster votes.
     pub(super) fn read_all(entries: &[Key<'_>], votes: Option<&Label>, peers: &Peers) -> Vec<ClusterConfig> {
-        let (mut distinct, mut clients) = (DistinctClusters::default(), Vec::new());
+        let mut distinct = DistinctClusters::default();
+        let mut clients = Vec::new();
         let clusters =
             entries.iter().map(|at| ClusterConfig::read(at, votes, peers, &mut distinct, &mut clients)).collect();
         check_overlapping_clients(&clients);
@@ -72,7 +73,8 @@ impl ClusterConfig {
         );
         let region = at.key("region").parse(topology).map(Region);
         let zones = at.key("availabilityZones").values(MAX_AVAILABILITY_ZONES, "availability zones", topology);
-        let (mut export, mut ingress) = (ExportRule::read(&at.key("export")), IngressRanges::read(at));
+        let mut export = ExportRule::read(&at.key("export"));
+        let mut ingress = IngressRanges::read(at);
         if source.has_addresses() || source == ClusterSource::Reader {
             let subject =
                 if source.has_addresses() { "a cluster with `addresses`" } else { "a peer without `address`" };
@@ -296,7 +298,8 @@ fn check_overlapping_clients(cidrs: &[(IpNet, Key<'_>)]) {
     for i in order {
         match outer {
             Some(wide) if cidrs[wide].0.contains(&cidrs[i].0) => {
-                let ((early, first), (late, at)) = (&cidrs[wide.min(i)], &cidrs[wide.max(i)]);
+                let (early, first) = &cidrs[wide.min(i)];
+                let (late, at) = &cidrs[wide.max(i)];
                 at.report(format!("{late} overlaps {early} of {}", first.path));
             }
             _ => outer = Some(i),

@@ -206,7 +206,8 @@ impl<'a> Key<'a> {
 
     /// Returns at most `limit` items of a list of texts, and reports duplicates. `what` names the items in errors.
     pub fn distinct(&self, limit: usize, what: &str) -> Vec<Key<'a>> {
-        let (mut items, mut seen) = (self.list(limit, what), HashSet::new());
+        let mut items = self.list(limit, what);
+        let mut seen = HashSet::new();
         items.retain(|item| {
             item.parse(|text| if seen.insert(text) { Ok(()) } else { Err(format!("{} is listed twice", quoted(text))) })
                 .is_some()

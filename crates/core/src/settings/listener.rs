@@ -62,7 +62,8 @@ impl XdpSettings {
     /// Reads a listener's `xdp` setting: the name of a network interface, or a mapping with the name and options.
     fn read(at: &Key<'_>) -> Option<XdpSettings> {
         let name = if at.is_mapping() { at.required("interface") } else { at.clone() };
-        let (copy, interface) = (at.is_mapping() && at.key("copy").flag() == Some(true), name.text()?);
+        let copy = at.is_mapping() && at.key("copy").flag() == Some(true);
+        let interface = name.text()?;
         // `xdp: true` looks like a switch, but would name an interface that does not exist.
         let is_switch = interface.to_ascii_lowercase().parse::<bool>().is_ok() || interface.parse::<u64>().is_ok();
         at.report_if(is_switch && !at.is_mapping(), "expected the name of a network interface, or `{interface: NAME}`");

@@ -33,13 +33,16 @@ pub struct LocationConfig {
 impl LocationConfig {
     /// Reads the section `location`.
     pub(super) fn read(at: &Key<'_>, clusters: &[ClusterConfig], latency: LatencyConfig) -> LocationConfig {
-        let (regions, distances) = (read_regions(&at.key("regions")), read_distances(&at.key("distances")));
+        let regions = read_regions(&at.key("regions"));
+        let distances = read_distances(&at.key("distances"));
         let of_clusters = clusters.iter().filter_map(|cluster| cluster.region.as_ref());
         let of_distances = distances.keys().flat_map(|(one, other)| [one, other]);
         let known: BTreeSet<&str> =
             regions.keys().chain(of_clusters).chain(of_distances).map(|region| &*region.0).collect();
-        let (known, mut cidrs) = (Vec::from_iter(known), HashMap::new());
-        let (places, databases) = (at.key("places").list(1024, "places"), at.key("databases").list(16, "databases"));
+        let known = Vec::from_iter(known);
+        let mut cidrs = HashMap::new();
+        let places = at.key("places").list(1024, "places");
+        let databases = at.key("databases").list(16, "databases");
         let mut downloads = HashMap::new();
         for file in databases.iter().filter(|at| at.key("url").is_set()).map(|at| at.key("file")) {
             if let Some(first) = earlier_use(&mut downloads, file.text(), &file.path) {

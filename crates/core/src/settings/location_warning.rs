@@ -132,7 +132,8 @@ impl fmt::Display for LocationWarning {
                 write!(f, "the distance to {} is unknown, because `region` is not set", ListedClusters(clusters))
             }
             LocationWarning::UnknownClusterRegion { region, clusters, nearest } => {
-                let (clusters, reason) = (ListedClusters(clusters), WithoutCoordinates { region, nearest });
+                let clusters = ListedClusters(clusters);
+                let reason = WithoutCoordinates { region, nearest };
                 write!(f, "the distance to {clusters} is unknown, because {reason}")
             }
             LocationWarning::UnknownClientRegion { region, nearest } => {

@@ -34,7 +34,8 @@ impl NameServer {
             let address = |text: &str| text.parse().map_err(|_| is_not(text, "an IP address"));
             let addresses = at.key("addresses").values(MAX_ADDRESSES, "addresses", address);
             let host_name = |text| zone_name(text).map_err(|_| is_not(text, "a host name, as in ns1.example.com"));
-            let (key, name) = (at.key("name"), at.required("name").parse(host_name)?);
+            let key = at.key("name");
+            let name = at.required("name").parse(host_name)?;
             if let Some(first) = earlier_use(&mut names, name.clone(), &at.path) {
                 key.report(format!("the name server {name} is listed twice, first as {first}"));
             }

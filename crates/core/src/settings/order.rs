@@ -45,7 +45,8 @@ impl TrafficOrder {
     /// Reads a list of groups. Returns `None` if the key is not set.
     pub(super) fn read(at: &Key<'_>, clusters: &ClusterNames<'_>) -> Option<TrafficOrder> {
         at.report_if(at.is_empty_list(), "at least one group is needed; leave the key out to use all clusters");
-        let (mut entries, mut paths) = (BTreeMap::new(), HashMap::new());
+        let mut entries = BTreeMap::new();
+        let mut paths = HashMap::new();
         for (group, at) in (0..).zip(at.list(MAX_CLUSTERS, "groups")) {
             for (name, at, share) in read_group(&at) {
                 // A Secret can register a cluster with any name.

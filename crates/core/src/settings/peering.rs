@@ -87,7 +87,9 @@ impl Peers {
         let own_source =
             at.key("kubeconfig").if_set().map_or(ClusterSource::InCluster, |at| ClusterSource::read_kubeconfig(&at));
 
-        let (mut listed, mut readers, mut uses) = (Vec::new(), BTreeMap::new(), HashMap::new());
+        let mut listed = Vec::new();
+        let mut readers = BTreeMap::new();
+        let mut uses = HashMap::new();
         for (id, entry) in (0..).map(ClusterId).zip(entries) {
             let Some(peer) = entry.key("peer").if_set() else { continue };
             let keys = peer.required("keys").values(MAX_KEYS, "keys", public_key);

@@ -56,7 +56,8 @@ impl ClusterSource {
 
     fn read_addresses(at: &Key<'_>) -> ClusterSource {
         at.report_if(at.is_empty_list(), "at least one IP address or host name is needed");
-        let (mut ips, mut hostnames) = (Vec::new(), Vec::new());
+        let mut ips = Vec::new();
+        let mut hostnames = Vec::new();
         for item in at.distinct(MAX_ADDRESSES, "addresses") {
             item.parse(|text| {
                 let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
@@ -98,7 +99,8 @@ impl ClusterSource {
         if !at.is_mapping() {
             return ClusterSource::Kubeconfig { file: read_path(at), context: None };
         }
-        let (file, context) = (read_path(&at.key("file")), at.key("context").text().map(str::to_owned));
+        let file = read_path(&at.key("file"));
+        let context = at.key("context").text().map(str::to_owned);
         // The current context of the user's kubeconfig changes too often to name a cluster.
         at.report_if(file.is_none() && context.is_none(), "`file`, `context` or both are needed");
         ClusterSource::Kubeconfig { file, context }

@@ -43,7 +43,8 @@ impl TlsSettings {
     pub(super) fn read(at: &Key<'_>, view: ViewRule, has_proxies: bool) -> Option<TlsSettings> {
         let choices =
             [("plain", Protocol::Plain), ("tls", Protocol::Tls), ("https", Protocol::Https), ("quic", Protocol::Quic)];
-        let (protocol, tls) = (at.key("transport").word(&choices).unwrap_or(Protocol::Plain), at.key("tls"));
+        let protocol = at.key("transport").word(&choices).unwrap_or(Protocol::Plain);
+        let tls = at.key("tls");
         let [certificate, key] = ["certificate", "key"].map(|name| tls.required(name).relative_path());
         let client_ca = tls.key("clientCa").relative_path();
         at.key("view").report_if(
@@ -63,7 +64,8 @@ impl TlsSettings {
             protocol == Protocol::Quic && has_proxies,
             "`proxyProtocol` is not possible with `transport: quic`",
         );
-        let (certificate, key) = (certificate.unwrap_or_default(), key.unwrap_or_default());
+        let certificate = certificate.unwrap_or_default();
+        let key = key.unwrap_or_default();
         Some(TlsSettings { protocol, certificate, key, client_ca })
     }
 }

@@ -237,7 +237,8 @@ impl ZoneConfig {
 
     /// Reads the section `zones`.
     pub(super) fn read_all(at: &Key<'_>, clusters: &ClusterNames<'_>) -> Vec<ZoneConfig> {
-        let (mut zones, mut names) = (Vec::new(), HashMap::new());
+        let mut zones = Vec::new();
+        let mut names = HashMap::new();
         let entries = at.list(MAX_ZONES, "zones");
         for at in &entries {
             let zone = ZoneConfig::read(at, clusters);
@@ -344,7 +345,8 @@ impl ZoneConfig {
         modes: Modes,
         clusters: &ClusterNames<'_>,
     ) -> HashMap<FederatedKey, ServiceConfig> {
-        let (mut services, mut keys) = (HashMap::new(), HashMap::new());
+        let mut services = HashMap::new();
+        let mut keys = HashMap::new();
         for (i, at) in at.list(10_000, "services").iter().enumerate() {
             let key = self.read_service_key(at);
             let modes = Modes::read(at, modes);
@@ -388,7 +390,8 @@ impl ZoneConfig {
         }
         require("name");
         require("namespace");
-        let (name, namespace) = (name.parse(Label::parse), namespace.parse(Label::parse));
+        let name = name.parse(Label::parse);
+        let namespace = namespace.parse(Label::parse);
         Some(FederatedKey::Service(ServiceKey { namespace: namespace?, name: name? }))
     }
 }
@@ -414,7 +417,8 @@ impl Modes {
             let modes = [("ordered", AnswerMode::Ordered), ("nearest", nearest), ("single", AnswerMode::Single)];
             at.key(name).word(&modes).unwrap_or(default)
         };
-        let (external, internal) = (mode("externalMode", defaults.external), mode("internalMode", defaults.internal));
+        let external = mode("externalMode", defaults.external);
+        let internal = mode("internalMode", defaults.internal);
         at.key("spare").report_if(
             at.key("spare").is_set() && external != nearest && internal != nearest,
             "`spare` applies only to the mode `nearest`, but neither externalMode nor internalMode is set to it",

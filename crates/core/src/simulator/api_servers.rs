@@ -23,7 +23,8 @@ impl Simulation {
             return;
         }
         for instance in self.running().collect::<Vec<_>>() {
-            let (from, epoch) = (self.instances[instance].cluster, self.instances[instance].epoch);
+            let from = self.instances[instance].cluster;
+            let epoch = self.instances[instance].epoch;
             let is_slow = self.is_active(|fault| *fault == InjectedFault::SlowWatch { from, to: cluster });
             let at = self.now + 10 + self.below(if is_slow { 3 * SECOND } else { 150 });
             self.instances[instance].watches[cluster].push_back(ballot.clone());
@@ -58,7 +59,8 @@ impl Simulation {
         let InjectedFault::ForgedBallots { cluster } = self.plan.incidents[incident].fault else { return };
         if self.active.contains(&incident) {
             let votes: Vec<Vote> = (0..self.targets.len()).map(|_| Vote::ALL[self.below(3) as usize]).collect();
-            let (name, at) = (format!("r{}", self.below(8)), self.now + 200 + self.below(2 * SECOND));
+            let name = format!("r{}", self.below(8));
+            let at = self.now + 200 + self.below(2 * SECOND);
             self.write_votes(cluster, &name, &votes);
             self.push(at, SimulatorEvent::ForgeBallot { incident });
         }

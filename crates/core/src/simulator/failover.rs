@@ -103,7 +103,8 @@ impl Federation {
     /// Returns the clusters that a client may use first after each kind of answer. Resolvers shuffle the addresses
     /// of the mode `nearest`.
     fn first_choices(&mut self, instance: usize, region: usize) -> [Vec<usize>; 4] {
-        let (client, dns) = (dns::client_near(region), &mut self.simulation.instances[instance].dns);
+        let client = dns::client_near(region);
+        let dns = &mut self.simulation.instances[instance].dns;
         let cluster = |address: &IpAddr| match address {
             IpAddr::V4(address) => usize::from(address.octets()[2]),
             IpAddr::V6(_) => unreachable!("the query asks for A records"),
@@ -138,7 +139,8 @@ impl Federation {
 
     /// Checks that the answers of all survivors are right now, and during this time.
     fn expect_right_answers(&mut self, duration: Millis) -> Outcome {
-        let (survivors, mut checked) = (self.survivors(), None);
+        let survivors = self.survivors();
+        let mut checked = None;
         for _ in 0..=duration / STEP {
             let instances = &self.simulation.instances;
             let transitions: Vec<_> = survivors.iter().map(|n| instances[*n].monitor().transitions()).collect();
@@ -194,7 +196,8 @@ fn cause(row: &str, seed: u64, clusters: usize, settings: InstanceSettings) -> R
     let firewall = NoConnection { from: 0, to: 1 };
     let permanent = if row.starts_with("A firewall") { std::slice::from_ref(&firewall) } else { &[] };
     let mut federation = Federation::start(seed, clusters, settings, permanent)?;
-    let (refusal, loss) = (AddressDown { target: 1 }, ClusterDown { cluster: 1 });
+    let refusal = AddressDown { target: 1 };
+    let loss = ClusterDown { cluster: 1 };
     let mut after_third_cluster = |pause: Millis, fault| {
         federation.fail(ClusterDown { cluster: 2 });
         federation.run(pause).map(|()| federation.fail(fault))
@@ -460,9 +463,11 @@ fn a_day_with_delays_and_packet_loss(seed: u64) -> Outcome {
     const DAY: Moment = Moment(Duration::from_secs(86_400));
     let config = HealthConfig { interval: None, timeout: None, thresholds: THRESHOLDS, quorum: QuorumConfig::Local };
     let probe = crate::health::Probe { address: [104, 16, 0, 1].into(), port: super::SERVICE_PORT, spec: None };
-    let (rules, mut random) = (probe.rules(&config, default_probe_interval(ADDRESSES, 1)), Random::new(seed));
+    let rules = probe.rules(&config, default_probe_interval(ADDRESSES, 1));
+    let mut random = Random::new(seed);
     for address in 0..ADDRESSES as u64 {
-        let (mut history, mut start) = (ProbeHistory::default(), Moment::default());
+        let mut history = ProbeHistory::default();
+        let mut start = Moment::default();
         while start < DAY {
             // Short delays, long delays, another delay for each probe, or none.
             let round_trip = match (address % 4, start.0.as_secs()) {

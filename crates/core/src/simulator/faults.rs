@@ -45,7 +45,8 @@ pub enum InjectedFault {
 impl InjectedFault {
     /// Returns a random fault in a federation of this size.
     fn random(below: &mut impl FnMut(u64) -> u64, clusters: usize, instances: usize, targets: usize) -> InjectedFault {
-        let (cluster, to) = (below(clusters as u64) as usize, below(clusters as u64) as usize);
+        let cluster = below(clusters as u64) as usize;
+        let to = below(clusters as u64) as usize;
         let instance = below(instances as u64) as usize;
         match below(13) {
             0 | 1 => InjectedFault::AddressDown { target: below(targets as u64) as usize },
@@ -107,7 +108,8 @@ impl FaultPlan {
         let clusters = 2 + below(6) as usize;
         let replicas: Vec<usize> = (0..clusters).map(|_| 1 + below(3) as usize).collect();
         let (addresses, others) = if below(3) == 0 { (1, 4) } else { (1 + below(4) as usize, 0) };
-        let (targets, instances) = (clusters * (addresses + others), replicas.iter().sum::<usize>());
+        let targets = clusters * (addresses + others);
+        let instances = replicas.iter().sum::<usize>();
         let mut incidents = Vec::new();
         for month in 0..months {
             let mut push = |from, until, fault, is_single| {
@@ -179,6 +181,7 @@ impl FaultPlan {
 
 /// Returns the start and the end of each outage of a flapping address.
 fn flapping_periods(below: &mut impl FnMut(u64) -> u64) -> Vec<(Millis, Millis)> {
-    let (down, up) = (2 * SECOND + below(6 * SECOND), 2 * SECOND + below(20 * SECOND));
+    let down = 2 * SECOND + below(6 * SECOND);
+    let up = 2 * SECOND + below(20 * SECOND);
     (0..5).map(|n| SECOND + n * (down + up)).map(|from| (from, from + down)).collect()
 }

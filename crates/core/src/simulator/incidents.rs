@@ -6,7 +6,8 @@ use crate::model::Health;
 impl Simulation {
     /// Schedules the faults of a month. Returns the time until the last one ends.
     pub fn schedule_incidents(&mut self, month: usize) -> Millis {
-        let (start, mut duration) = (self.now, 0);
+        let start = self.now;
+        let mut duration = 0;
         let incidents = self.plan.incidents.clone().into_iter().enumerate();
         for (n, Incident { from, until, is_single, fault, .. }) in incidents.filter(|(_, one)| one.month == month) {
             if let Some(detected) = fault.detection_time() {

@@ -23,8 +23,10 @@ impl Simulation {
 
     /// Returns the numbers of the clusters that vote up and down, according to the inputs of an instance.
     fn expected_tally(&self, instance: usize, target: usize) -> (usize, usize) {
-        let (reader, address) = (&self.instances[instance], &self.targets[target].1);
-        let (text, mut tally) = (address.to_string(), (0, 0));
+        let reader = &self.instances[instance];
+        let address = &self.targets[target].1;
+        let text = address.to_string();
+        let mut tally = (0, 0);
         for (cluster, ballots) in reader.ballots.iter().enumerate() {
             let is_own = cluster == reader.cluster;
             let mut votes = Vec::from_iter(is_own.then(|| self.own_vote(instance, target)));
@@ -41,7 +43,8 @@ impl Simulation {
 
     /// Checks the vote and the verdict of an instance on a target, which had the health `before` in the previous step.
     pub fn check_verdict(&self, instance: usize, target: usize, before: Health) -> Result<(), Violation> {
-        let (health, vote) = (self.health(instance, target), self.own_vote(instance, target));
+        let health = self.health(instance, target);
+        let vote = self.own_vote(instance, target);
         let (up, down) = self.expected_tally(instance, target);
         let is_agreed = if self.plan.settings.decides_alone {
             vote == Vote::Down

@@ -41,7 +41,8 @@ impl FaultPlan {
         let mut below = move |n: u64| random.draw() % n;
         let clusters = 3 + below(4) as usize;
         let replicas = (0..clusters).map(|_| 1 + below(2) as usize).collect();
-        let (addresses, additional) = (2, 38);
+        let addresses = 2;
+        let additional = 38;
         let mut incidents = Vec::new();
         for month in 0..months {
             let mut push = |from, until, fault| {

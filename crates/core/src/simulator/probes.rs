@@ -40,7 +40,8 @@ pub struct NetworkPath {
 impl NetworkPath {
     /// Returns the result and the duration of a TCP probe.
     pub fn probe(self, timeouts: ProbeTimeouts, random: &mut Random) -> (ProbeResult, Millis) {
-        let (mut end, mut connection) = (timeouts.connection.as_millis() as u64, Handshake::NoResponse);
+        let mut end = timeouts.connection.as_millis() as u64;
+        let mut connection = Handshake::NoResponse;
         for start in [0].into_iter().chain(timeouts.retry_times().map(|time| time.as_millis() as u64)) {
             if !self.responds || start + self.round_trip >= end {
                 break;
@@ -84,7 +85,8 @@ impl Simulation {
 
     /// Returns the path from an instance to a target.
     fn path(&self, instance: usize, target: usize) -> NetworkPath {
-        let (from, to) = (self.instances[instance].cluster, self.targets[target].0);
+        let from = self.instances[instance].cluster;
+        let to = self.targets[target].0;
         let mut path = NetworkPath { responds: true, accepts: true, round_trip: ROUND_TRIP, loses_packets: false };
         if from == to && self.is_active(|fault| *fault == InjectedFault::Bypass { cluster: to }) {
             return path;
@@ -149,7 +151,9 @@ impl Simulation {
     }
 
     pub fn start_probe(&mut self, instance: usize, target: usize) {
-        let (path, rules, start) = (self.path(instance, target), self.rules(instance, target), self.now);
+        let path = self.path(instance, target);
+        let rules = self.rules(instance, target);
+        let start = self.now;
         let epoch = self.instances[instance].epoch;
         let state = &mut self.instances[instance].probes[target];
         // The probe may have been moved to an earlier time.

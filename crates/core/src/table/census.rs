@@ -173,11 +173,13 @@ impl Standings {
         let states = |own: &Standing| (own.cluster, own.fitness);
         let is_reordered = self.0.iter().map(states).eq(new.0.iter().map(states));
         self.0.iter().chain(added).filter_map(move |&Standing { cluster, .. }| {
-            let (before, after) = (self.fitness(cluster), new.fitness(cluster));
+            let before = self.fitness(cluster);
+            let after = new.fitness(cluster);
             if before == after && !is_reordered {
                 return None;
             }
-            let (served, serves) = (self.is_served_by(cluster), new.is_served_by(cluster));
+            let served = self.is_served_by(cluster);
+            let serves = new.is_served_by(cluster);
             (served != serves || before != after && before.min(after) == Fitness::Working).then(|| ServingChange {
                 cluster,
                 is_recovery: if is_reordered { serves } else { after < before },

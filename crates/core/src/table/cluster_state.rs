@@ -119,7 +119,8 @@ impl SurvivingServices {
     /// Reports whether the list contains the service that `entry` describes.
     fn contains(&self, entry: ServiceEntry<'_>) -> bool {
         let mut labels = NameLabels::new(map::entry_key(entry.octets()).name);
-        let (name, namespace) = (labels.next(), labels.next());
+        let name = labels.next();
+        let namespace = labels.next();
         let compare =
             |key: &ServiceKey| (Some(key.namespace.as_bytes()), Some(key.name.as_bytes())).cmp(&(namespace, name));
         self.0.binary_search_by(compare).is_ok()

@@ -236,7 +236,8 @@ impl Compiler {
         clusters: &[ClusterConfig],
         overrides: &RuntimeOverrides<'_>,
     ) {
-        let (service_config, order) = (zone.services.get(&service.key), zone.order_of(&service.key));
+        let service_config = zone.services.get(&service.key);
+        let order = zone.order_of(&service.key);
         names.check_static(&[]);
         names.check_ports(service);
         names.check_wildcard();
@@ -248,7 +249,8 @@ impl Compiler {
         };
         let settings = settings(service, &names.zone.policy, service_config, hostnames);
         let replacement = service_config.map_or(&[][..], |service_config| &service_config.addresses);
-        let (client_rules, backends) = (zone.clients_of(&service.key), &service.backends);
+        let client_rules = zone.clients_of(&service.key);
+        let backends = &service.backends;
         let rules = BackendRules { clusters, hostnames, replacement, order, client_rules, overrides, backends };
         let selected = rules.select_by_view();
         let unchanged = if selected.is_some() { &[] } else { &service.backends[..] };
@@ -384,7 +386,8 @@ impl Compiler {
     /// Reports whether one client could get the same address from two backends of the service. Equal clusterIPs of two
     /// clusters do not count, because no client gets both.
     fn shares_addresses(&mut self) -> bool {
-        let (visible_addresses, local_addresses) = (&mut self.visible_addresses, &self.local_addresses);
+        let visible_addresses = &mut self.visible_addresses;
+        let local_addresses = &self.local_addresses;
         visible_addresses.sort_unstable();
         visible_addresses.windows(2).any(|pair| pair[0] == pair[1])
             || local_addresses.iter().any(|address| visible_addresses.binary_search(address).is_ok())
@@ -415,7 +418,8 @@ fn order_by_health(
         return (Cow::Borrowed(addresses), IngressHealth::default());
     }
     let verdicts: Vec<Health> = addresses.iter().map(|&address| health(address)).collect();
-    let (mut ordered, mut summary) = (Vec::with_capacity(addresses.len()), IngressHealth::default());
+    let mut ordered = Vec::with_capacity(addresses.len());
+    let mut summary = IngressHealth::default();
     for v4 in [true, false] {
         let family = || addresses.iter().zip(&verdicts).filter(move |(address, _)| address.is_ipv4() == v4);
         let port_up = family().all(|(_, health)| *health != Health::Up) && family().any(|(ip, _)| is_port_up(*ip));

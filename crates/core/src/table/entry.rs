@@ -378,7 +378,8 @@ impl<'a> ServiceEntry<'a> {
     /// Returns the numbers of IPv4 and of IPv6 addresses that all uniform gateways have together.
     #[inline(always)]
     pub(crate) fn gateway_address_counts(self) -> [usize; 2] {
-        let (mut ipv4, mut ipv6) = (0, 0);
+        let mut ipv4 = 0;
+        let mut ipv6 = 0;
         for octets in self.uniform_addresses() {
             let spans = GatewaySpans(u32_at(octets, 0));
             ipv4 += spans.family(true).count as usize;
@@ -433,9 +434,12 @@ impl<'a> ServiceEntry<'a> {
     // Kept out of line, so that loops over entries of the general layout stay small.
     #[inline(never)]
     fn compact_candidate(self, n: usize) -> CandidateEntry {
-        let (at, count) = (name_end(self.0), self.len());
+        let at = name_end(self.0);
+        let count = self.len();
         let ports = self.uniform_ports().offset as u32;
-        let (mut addresses, mut counts, mut ingress_flags) = ((at + 2 + 2 * count + 8 * n) as u32, [1, 0, 1, 0], 0);
+        let mut addresses = (at + 2 + 2 * count + 8 * n) as u32;
+        let mut counts = [1, 0, 1, 0];
+        let mut ingress_flags = 0;
         if self.has_uniform_gateways() {
             let [ipv4, ipv6] = [true, false].map(|v4| GatewaySpans(u32_at(self.0, addresses as usize)).family(v4));
             (addresses, counts) = (ports + ipv4.offset, [ipv4.count as u8, ipv6.count as u8, 0, 0]);

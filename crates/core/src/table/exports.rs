@@ -50,7 +50,8 @@ impl<'a> Exports<'a> {
     /// Returns the service as zones of the Multi-Cluster Services (MCS) API publish it, or `None` if no cluster exports or
     /// imports it. Adds conflicts between ServiceExports to `notes`.
     pub fn in_mcs(&mut self, notes: &mut Vec<Note>) -> Option<&FederatedService> {
-        let (service, config) = (self.service, self.config);
+        let service = self.service;
+        let config = self.config;
         self.mcs.get_or_insert_with(|| merged_exports(service?, config, notes)).as_ref()
     }
 }
@@ -172,7 +173,8 @@ mod tests {
 
     fn merge(backends: Vec<ClusterBackend>) -> (Vec<ClusterBackend>, Vec<Note>) {
         let key: ServiceKey = "shop/cart".parse().unwrap();
-        let (service, mut notes) = (FederatedService::new(key, backends), Vec::new());
+        let service = FederatedService::new(key, backends);
+        let mut notes = Vec::new();
         let merged = merged_exports(&service, &config(), &mut notes).expect("the service is exported");
         (merged.backends, notes)
     }

@@ -101,9 +101,11 @@ impl GeoMap {
         let configured = [operator, clusters];
         let selectors = ClientSelectors::new(config, &configured, &databases).map(Arc::new);
         let layers = [measured].into_iter().chain(configured.into_iter().chain(databases).map(located));
-        let (positions, distances) = (merge_layers(layers), config.location.region_distances());
+        let positions = merge_layers(layers);
+        let distances = config.location.region_distances();
         let times = ClusterTimes::default();
-        let (views, own_order) = (view_proximities(config, &times), own_order(config, &times));
+        let views = view_proximities(config, &times);
+        let own_order = own_order(config, &times);
         let orderings = ClientOrderings::build(&config.cluster_sites(), &distances, positions, own_order.as_deref());
         let cluster_count = config.clusters.len();
         GeoMap { proximities: proximities(&orderings), orderings, cluster_count, views, own_order, selectors }
@@ -237,7 +239,8 @@ impl GeoMapPublisher {
 
     /// Publishes the orders for the clients inside clusters, and for resolvers at an unknown location.
     pub fn order_clusters(&self, config: &Config, times: &ClusterTimes) -> Option<Retired> {
-        let (views, own_order) = (view_proximities(config, times), own_order(config, times));
+        let views = view_proximities(config, times);
+        let own_order = own_order(config, times);
         self.update(|old| {
             let is_changed = old.views != views || old.own_order != own_order;
             is_changed.then(|| old.with_cluster_orders(&views, own_order.as_deref()))
@@ -289,7 +292,8 @@ pub(super) fn view_proximities(config: &Config, times: &ClusterTimes) -> Box<[Bo
         };
         let network = &config.cluster(own).network;
         let proximity = |((id, cluster), distance): ((ClusterId, &ClusterConfig), u8)| {
-            let (is_own, same_network) = (id == own, network.is_some() && *network == cluster.network);
+            let is_own = id == own;
+            let same_network = network.is_some() && *network == cluster.network;
             let distance = if is_own { DistanceRank::OWN_CLUSTER } else { DistanceRank::new(distance) };
             Proximity { distance, reaches_pods: same_network || is_own }
         };

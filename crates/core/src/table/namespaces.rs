@@ -33,7 +33,8 @@ impl NameWriter {
         if old == Some(new_entry) {
             return;
         }
-        let (old_set, old) = (old.and_then(SetId::of), old.map(|old| resolve(&self.map, old)));
+        let old_set = old.and_then(SetId::of);
+        let old = old.map(|old| resolve(&self.map, old));
         let before = old.map(|old| table.visible_in(old)).unwrap_or_default();
         let entries = [old.and_then(ServiceEntry::new), ServiceEntry::new(resolve(&self.map, new_entry))];
         self.census.record(entries, 1, || table.service_key(key));
@@ -52,7 +53,8 @@ impl NameWriter {
         key: NameKey<'_>,
         set_entry: &[u8],
     ) {
-        let (set, set_key) = (self.sets.get_or_create(profile, host), map::entry_key(set_entry));
+        let set = self.sets.get_or_create(profile, host);
+        let set_key = map::entry_key(set_entry);
         let [hash, set_hash] = [key, set_key].map(|key| hash_key(&table.hasher, key));
         let old = self.map.get(set_hash, set_key);
         if old != Some(set_entry) {
@@ -75,7 +77,8 @@ impl NameWriter {
 
     pub(super) fn remove(&mut self, table: &AnswerTable, hash: u64, key: NameKey<'_>) {
         let Some(entry) = self.map.get(hash, key).filter(|entry| ServiceEntry::new(entry).is_some()) else { return };
-        let (set, entry) = (SetId::of(entry), resolve(&self.map, entry));
+        let set = SetId::of(entry);
+        let entry = resolve(&self.map, entry);
         let before = table.visible_in(entry);
         self.census.record([ServiceEntry::new(entry), None], 1, || table.service_key(key));
         self.map.remove(hash, key);

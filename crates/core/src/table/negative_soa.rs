@@ -34,7 +34,8 @@ impl NegativeSoa {
         compressed.extend_from_slice(rest);
         let mut octets = vec![0; 2];
         append_record(&mut octets, rtype::SOA, 0, &compressed);
-        let (mut uncompressed, minimum) = (vec![0; 2], rdata.last_chunk().expect("SOA data ends with MINIMUM"));
+        let mut uncompressed = vec![0; 2];
+        let minimum = rdata.last_chunk().expect("SOA data ends with MINIMUM");
         append_record(&mut uncompressed, rtype::SOA, u32::from_be_bytes(*minimum), rdata);
         NegativeSoa { octets: octets.into(), pointers: pointers.map(|at| at as u16), uncompressed: uncompressed.into() }
     }

@@ -82,7 +82,9 @@ impl Publisher {
         let namespaces = table.zones.iter().map(|_| HashMap::with_hasher(table.hasher.clone())).collect();
         let census = Census::new(config.clusters.len());
         let names = NameWriter { map: names, census, sets: CandidateSets::default(), namespaces };
-        let (compiler, name, entry_buffer) = (Compiler::new(&config), Vec::new(), Vec::new());
+        let compiler = Compiler::new(&config);
+        let name = Vec::new();
+        let entry_buffer = Vec::new();
         let changed = config.is_publishing.then(|| ChangedServices { all: true, ..ChangedServices::default() });
         Publisher { config, table, names, reader, compiler, name, entry_buffer, zone_labeler: None, changed }
     }
@@ -306,7 +308,8 @@ impl Publisher {
     /// This bridges the time after a mass deletion until each service's table entry is rebuilt. `None` ends the hiding.
     pub fn set_surviving_services(&mut self, cluster: ClusterId, survivors: Option<Vec<ServiceKey>>) {
         let cluster_state = &self.table.cluster_states[cluster.index()];
-        let (before, now) = (cluster_state.has_mass_loss(), survivors.is_some());
+        let before = cluster_state.has_mass_loss();
+        let now = survivors.is_some();
         if let Some(mut survivors) = survivors {
             debug_assert!(survivors.len() <= MAX_SURVIVING_SERVICES);
             survivors.sort();
@@ -416,7 +419,8 @@ impl Publisher {
 
     /// Returns the worst state of a service or host name in its zones, or `None` if no cluster publishes it.
     pub fn name_state(&self, key: &FederatedKey) -> Option<NameState> {
-        let (NameWriter { map, census, .. }, mut wire) = (&self.names, Vec::new());
+        let NameWriter { map, census, .. } = &self.names;
+        let mut wire = Vec::new();
         let state_in = |zone: &Zone| {
             write_owner(&mut wire, key, zone).ok()?;
             let entry = map.get(hash_key(&self.table.hasher, zone.key(&wire)), zone.key(&wire))?;

@@ -30,7 +30,8 @@ pub fn config(regions: &[Option<&str>]) -> Config {
 
 /// Returns `config` as an instance in the cluster `own` has it.
 pub fn config_in(config: &Config, own: usize) -> Arc<Config> {
-    let (mut config, own_cluster) = (config.clone(), Some(ClusterId(own as u16)));
+    let mut config = config.clone();
+    let own_cluster = Some(ClusterId(own as u16));
     let thresholds = ProbeThresholds { fall: NonZeroU8::MIN, rise: NonZeroU8::MIN };
     config.health = Some(HealthConfig { interval: None, timeout: None, thresholds, quorum: QuorumConfig::Majority });
     config.own_cluster = own_cluster;
@@ -44,7 +45,8 @@ pub fn address(cluster: usize) -> IpAddr {
 
 /// Returns a Service whose load balancer has these addresses.
 pub fn service(ingress: Vec<IpAddr>, port_number: u16) -> Object {
-    let (ports, example) = (vec![port("", port_number)], Service::example("shop/web".parse().unwrap()));
+    let ports = vec![port("", port_number)];
+    let example = Service::example("shop/web".parse().unwrap());
     Object::Service(Service { exposure: Exposure::LoadBalancer, ingress, ports, has_selector: false, ..example })
 }
 
@@ -143,7 +145,8 @@ impl MeasuringFederation {
         self.now = self.now + STEP;
         self.instances.iter_mut().for_each(|instance| instance.handle(self.now, Event::Timeout));
         for writer in (0..self.instances.len()).filter(|writer| is_written(*writer)) {
-            let (from, replica) = (self.instances[writer].cluster, format!("r{writer}"));
+            let from = self.instances[writer].cluster;
+            let replica = format!("r{writer}");
             let report = self.instances[writer].report.clone();
             self.instances.iter_mut().for_each(|reader| reader.receive(self.now, from, &replica, report.clone()));
         }

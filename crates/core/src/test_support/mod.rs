@@ -115,7 +115,8 @@ impl TestServer {
     }
 
     pub fn with_table(config: Arc<Config>, publisher: Publisher, reader: TableReader) -> TestServer {
-        let (responder, full_path_responder) = (Responder::new(1), Responder::new(1).full_path_only());
+        let responder = Responder::new(1);
+        let full_path_responder = Responder::new(1).full_path_only();
         TestServer { config, publisher, reader, responder, full_path_responder }
     }
 

@@ -163,7 +163,8 @@ fn a_slot_keeps_no_state_of_an_earlier_query() {
     server.publish(key("ns", "svc"), backends);
 
     const SUBNET: u16 = 8;
-    let (america, asia) = ([0, 1, 24, 0, 198, 51, 100], [0, 1, 24, 0, 203, 0, 113]);
+    let america = [0, 1, 24, 0, 198, 51, 100];
+    let asia = [0, 1, 24, 0, 203, 0, 113];
     let query_with_subnet = |subnet: &[u8]| parse_query("svc.ns A").edns(1232).option(SUBNET, subnet);
     let mut response = query_with_subnet(&asia).to_vec();
     response[2] |= 0x80;

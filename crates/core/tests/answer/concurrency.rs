@@ -111,7 +111,8 @@ fn read_while_writing(duration: Duration) {
     let expected: Vec<_> = constant.iter().map(|query| observer.answer(query)).collect();
 
     let stop = AtomicBool::new(false);
-    let (writes, reads) = (AtomicU64::new(0), [AtomicU64::new(0), AtomicU64::new(0)]);
+    let writes = AtomicU64::new(0);
+    let reads = [AtomicU64::new(0), AtomicU64::new(0)];
     std::thread::scope(|scope| {
         // Stops the other threads when a thread ends, also by a panic.
         struct StopReaders<'a>(&'a AtomicBool);
@@ -121,8 +122,12 @@ fn read_while_writing(duration: Duration) {
             }
         }
         for (n, count) in reads.iter().enumerate() {
-            let (reader, stop, allowed, observed) = (reader.clone(), &stop, &allowed, &observed);
-            let (constant, expected) = (&constant, &expected);
+            let reader = reader.clone();
+            let stop = &stop;
+            let allowed = &allowed;
+            let observed = &observed;
+            let constant = &constant;
+            let expected = &expected;
             scope.spawn(move || {
                 let _stop = StopReaders(stop);
                 let mut observer =
@@ -145,7 +150,8 @@ fn read_while_writing(duration: Duration) {
             });
         }
         let _stop = StopReaders(&stop);
-        let (start, deadline) = (Instant::now(), Instant::now() + Duration::from_secs(120));
+        let start = Instant::now();
+        let deadline = Instant::now() + Duration::from_secs(120);
         let slowest = || reads.iter().map(|count| count.load(Ordering::Relaxed)).min().expect("two readers");
         let mut n = 0u16;
         while start.elapsed() < duration || writes.load(Ordering::Relaxed) < MIN_ROUNDS || slowest() < MIN_ROUNDS {

@@ -248,7 +248,8 @@ fn backend(s: usize, c: usize) -> impl Strategy<Value = ClusterBackend> {
     let unready_ports = prop_oneof![3 => Just(0u8), 1 => any::<u8>()];
     (0u8..4, any::<bool>(), 1u8..4, ingress, any::<bool>(), pods, (ports(), unready_ports), overrides()).prop_map(
         move |(kind, load_balancer, families, ingress, ready, pods, (ports, unready_ports), overrides)| {
-            let (s8, c8) = (s as u8, c as u8);
+            let s8 = s as u8;
+            let c8 = c as u8;
             let both = |families: u8, v4: Ipv4Addr, v6: Ipv6Addr| -> Vec<IpAddr> {
                 let v4 = (families & 1 == 1).then_some(IpAddr::V4(v4));
                 v4.into_iter().chain((families & 2 == 2).then_some(IpAddr::V6(v6))).collect()

@@ -103,8 +103,8 @@ fn an_overloaded_candidate_is_sorted_behind_all_others() {
 #[test]
 fn overload_has_no_effect_if_all_candidates_are_overloaded() {
     for plain in [true, false] {
-        let (mut unloaded, mut loaded) =
-            (start_server(AnswerMode::Ordered, plain), start_server(AnswerMode::Ordered, plain));
+        let mut unloaded = start_server(AnswerMode::Ordered, plain);
+        let mut loaded = start_server(AnswerMode::Ordered, plain);
         publish_shedding(&mut loaded, plain, [OVERLOADED; 4]);
         for view in [View::External, C0] {
             for rtype in [RecordType::A, RecordType::SRV] {
@@ -272,7 +272,8 @@ proptest! {
             }
             server
         };
-        let (mut unloaded, mut loaded) = (build(false), build(true));
+        let mut unloaded = build(false);
+        let mut loaded = build(true);
         for view in federation.views() {
             for name in names_to_query(federation.clusters.len()) {
                 for rtype in [RecordType::A, RecordType::AAAA] {
@@ -287,7 +288,8 @@ proptest! {
                         addresses.sort();
                         (message.metadata.response_code, message.metadata.truncation, addresses)
                     };
-                    let (mut found, expected) = (addresses(&mut loaded), addresses(&mut unloaded));
+                    let mut found = addresses(&mut loaded);
+                    let expected = addresses(&mut unloaded);
                     if view != View::External && (rtype == RecordType::AAAA || expected.2.is_empty()) {
                         found.2.retain(|address| expected.2.contains(address));
                     }
@@ -336,8 +338,8 @@ proptest! {
                 backend.ready ^= flipped[backend.cluster.index()];
             }
         }
-        let (mut changed, mut expected) =
-            (publish_services(&federation, &before), publish_services(&changed_federation, &after));
+        let mut changed = publish_services(&federation, &before);
+        let mut expected = publish_services(&changed_federation, &after);
         for (n, (key, backends)) in changed_federation.services.iter().enumerate() {
             changed.publisher.set_service_shedding(key, |id| after[n][id.index()]);
             for backend in backends.iter().filter(|backend| backend.cluster_address != ClusterAddress::Headless) {

@@ -122,7 +122,8 @@ impl LoadSimulation {
             if (self.now + 5 * cluster as u64).is_multiple_of(PUBLISH_INTERVAL) {
                 let load = self.served[cluster] / PUBLISH_INTERVAL as f64 / CAPACITY;
                 let until = Moment(Duration::from_secs(self.now + 60));
-                let (subject, now) = (self.subject(cluster), self.moment());
+                let subject = self.subject(cluster);
+                let now = self.moment();
                 self.loads.record(&subject, Load::new(load.min(1.0)).ok(), LoadSource::Object { until }, now);
                 self.served[cluster] = 0.0;
             }
@@ -150,7 +151,9 @@ struct LoadCurve {
 
 fn summarise(series: &[f64]) -> LoadCurve {
     const MIN_CHANGE: f64 = 0.20;
-    let (mut low, mut high, mut rising) = (series[0], series[0], None);
+    let mut low = series[0];
+    let mut high = series[0];
+    let mut rising = None;
     let mut curve = LoadCurve { last: *series.last().expect("the series is not empty"), ..LoadCurve::default() };
     for &value in series {
         curve.overloaded_seconds += u32::from(value > 1.0);

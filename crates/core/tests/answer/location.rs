@@ -242,7 +242,8 @@ proptest! {
         let without = |list: &[u8]| -> Vec<u8> { [&list[..removed], &list[removed + 1..]].concat() };
         let mut others = sites.clone();
         others.remove(removed);
-        let (before, after) = (without(&all), distance_ranks(&location, &others, &region_distances));
+        let before = without(&all);
+        let after = distance_ranks(&location, &others, &region_distances);
         for (one, other) in (0..after.len()).flat_map(|a| (0..after.len()).map(move |b| (a, b))) {
             prop_assert_eq!(before[one].cmp(&before[other]), after[one].cmp(&after[other]));
         }
@@ -303,7 +304,8 @@ fn replaced_data_remains_while_it_is_read() {
     });
     assert!(retired.is_unused());
 
-    let (config, reader) = (server.config.clone(), server.reader.clone());
+    let config = server.config.clone();
+    let reader = server.reader.clone();
     let zones = [zonefile::parse(ZONE_FILE, &config.zones[0].name, "test.zone".as_ref()).unwrap()];
     let retired = reader.with(|_| {
         let retired = server.publisher.replace(config, &zones, |_| {}, |_| true);

@@ -161,7 +161,8 @@ fn mutated_packets_get_valid_answers_or_none() {
     let mut packet = Vec::with_capacity(UDP_BUFFER_SIZE + 64);
     let mut datagram = vec![0u8; UDP_BUFFER_SIZE];
     let mut stream = vec![0u8; 65_535];
-    let (mut answered, mut dropped) = (0u32, 0u32);
+    let mut answered = 0u32;
+    let mut dropped = 0u32;
     let mut rcodes = [0u32; 16];
     for n in 0..PACKET_COUNT {
         mutate(&mut packet, &seeds, &mut random);

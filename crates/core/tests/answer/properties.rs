@@ -390,8 +390,8 @@ proptest! {
         for view in federation.views() {
             for name in names_to_query(federation.clusters.len()) {
                 for qtype in [1, 28, 33, 255] {
-                    let (changed, expected) =
-                        (answer_text(&mut server, view, &name, qtype), answer_text(&mut fresh_server, view, &name, qtype));
+                    let changed = answer_text(&mut server, view, &name, qtype);
+                    let expected = answer_text(&mut fresh_server, view, &name, qtype);
                     prop_assert_eq!(changed, expected, "{:?} {} {}", view, name, qtype);
                 }
             }

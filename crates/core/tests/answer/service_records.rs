@@ -203,7 +203,8 @@ fn every_address_of_a_load_balancer_is_returned_equally_often() {
     let addresses: Vec<String> = (0..12).map(|i| format!("104.0.0.{i}")).collect();
     let addresses: Vec<&str> = addresses.iter().map(String::as_str).collect();
     server.publish(key("ns", "wide"), vec![load_balancer(0, "10.0.0.1", &addresses)]);
-    let (mut first, mut any) = (BTreeMap::new(), BTreeMap::new());
+    let mut first = BTreeMap::new();
+    let mut any = BTreeMap::new();
     let mut first_targets = BTreeSet::new();
     for _ in 0..QUERIES {
         let answer = parse_query("wide.ns A").send(&mut server, EXTERNAL);

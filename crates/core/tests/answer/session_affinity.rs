@@ -53,7 +53,8 @@ fn client(n: u32) -> IpAddr {
 #[test]
 fn a_client_always_gets_the_same_order() {
     let all = [Some(100); 5];
-    let (mut instance, mut other_instance) = (sticky_server(&all, 1), sticky_server(&all, 2));
+    let mut instance = sticky_server(&all, 1);
+    let mut other_instance = sticky_server(&all, 2);
     let mut without_one = sticky_server(&[Some(100), Some(100), Some(100), None, Some(100)], 3);
     let mut first_counts = BTreeMap::new();
     for n in 0..1_000 {
@@ -101,7 +102,8 @@ fn weights_and_client_subnets_determine_the_first_address() {
 /// A cluster must not be able to choose an address that comes first for certain clients.
 #[test]
 fn the_address_of_a_cluster_does_not_determine_the_order() {
-    let (mut server, mut other_addresses) = (sticky_server(&[Some(100); 4], 1), sticky_server(&[Some(100); 4], 1));
+    let mut server = sticky_server(&[Some(100); 4], 1);
+    let mut other_addresses = sticky_server(&[Some(100); 4], 1);
     let backend = |i: u16| {
         let address = format!("104.0.{}.{i}", 17 * i + 1);
         ClusterBackend { sticky: true, ..load_balancer(i, &format!("10.0.0.{i}"), &[&address]) }

@@ -192,7 +192,8 @@ fn check_answers(server: &mut TestServer, clusters: &[Cluster], is_host: bool) -
             }
             let name = if rtype == RecordType::SRV { format!("_client._tcp.{NAME}") } else { NAME.to_owned() };
             let message = server.query(view, &name, rtype);
-            let (found, context) = (clusters_in(&message), format!("{view:?} {rtype}: {message}"));
+            let found = clusters_in(&message);
+            let context = format!("{view:?} {rtype}: {message}");
             let rcode = if best.is_empty() { ResponseCode::ServFail } else { ResponseCode::NoError };
             prop_assert_eq!(message.metadata.response_code, rcode, "{}", context);
             let Some(first) = best.first() else { continue };
@@ -272,7 +273,8 @@ fn assert_shares(server: &mut TestServer, view: View, expected: &[u32]) {
 #[test]
 fn shares_arrive_at_any_distance_and_a_failed_one_goes_to_the_others() {
     let mut clusters = vec![listed(0, Some(45)), listed(0, Some(45)), listed(0, Some(10)), listed(1, None)];
-    let (mut server, in_standby) = (start(&clusters, false, false), View::Internal(ClusterId(3)));
+    let mut server = start(&clusters, false, false);
+    let in_standby = View::Internal(ClusterId(3));
     assert_shares(&mut server, View::External, &[45, 45, 10, 0]);
     assert_shares(&mut server, in_standby, &[45, 45, 10, 0]);
     assert_shares(&mut server, View::Internal(ClusterId(2)), &[0, 0, 100, 0]);
@@ -303,6 +305,7 @@ fn with_session_affinity_a_higher_share_only_attracts_clients() {
         };
         (0..=255).map(of_network).collect::<BTreeMap<_, _>>()
     };
-    let (before, after) = (first_clusters(10), first_clusters(40));
+    let before = first_clusters(10);
+    let after = first_clusters(40);
     assert!(before != after && after.iter().all(|(network, now)| *now == before[network] || *now == 2));
 }

@@ -90,10 +90,12 @@ proptest! {
 
     #[test]
     fn an_answer_is_empty_only_if_it_is_empty_without_verdicts(mode in modes(), counts in counts(), verdicts in verdicts(Health::Down)) {
-        let (mut checked, mut healthy) = (start_server(mode, &counts, &verdicts), start_server(mode, &counts, &Verdicts::new()));
+        let mut checked = start_server(mode, &counts, &verdicts);
+        let mut healthy = start_server(mode, &counts, &Verdicts::new());
         for view in [View::External, C0] {
             for v4 in [true, false] {
-                let (checked, healthy) = (query_addresses(&mut checked, view, v4), query_addresses(&mut healthy, view, v4));
+                let checked = query_addresses(&mut checked, view, v4);
+                let healthy = query_addresses(&mut healthy, view, v4);
                 prop_assert_eq!(checked.addresses.is_empty(), healthy.addresses.is_empty());
                 let is_down = |address: &IpAddr| verdicts.get(address) == Some(&Health::Down);
                 if checked.set().iter().any(is_down) {
@@ -131,10 +133,12 @@ proptest! {
 
     #[test]
     fn working_addresses_come_before_suspect_ones_of_all_bands(mode in modes(), counts in counts(), verdicts in verdicts(Health::Suspect)) {
-        let (mut checked, mut healthy) = (start_server(mode, &counts, &verdicts), start_server(AnswerMode::Ordered, &counts, &Verdicts::new()));
+        let mut checked = start_server(mode, &counts, &verdicts);
+        let mut healthy = start_server(AnswerMode::Ordered, &counts, &Verdicts::new());
         let is_suspect = |address: &IpAddr| verdicts.get(address) == Some(&Health::Suspect);
         for (view, v4) in [View::External, C0].into_iter().flat_map(|view| [(view, true), (view, false)]) {
-            let (answer, all) = (query_addresses(&mut checked, view, v4), query_addresses(&mut healthy, view, v4).set());
+            let answer = query_addresses(&mut checked, view, v4);
+            let all = query_addresses(&mut healthy, view, v4).set();
             let suspects: Vec<bool> = answer.addresses.iter().map(|(address, _)| is_suspect(address)).collect();
             prop_assert!(suspects.is_sorted(), "{:?}", answer.addresses);
             match mode {

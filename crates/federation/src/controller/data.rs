@@ -23,7 +23,8 @@ impl Controller {
     /// Reports whether the search includes the member `name`. State can also be in a member that is not selected, if
     /// its namespace has been there or if it is adopted.
     fn is_searched(&self, federated: &FederatedObject, assignment: &Assignment, name: &str) -> bool {
-        let (cluster, namespace) = (&self.clusters[name], &federated.key.namespace);
+        let cluster = &self.clusters[name];
+        let namespace = &federated.key.namespace;
         let was_used = || {
             cluster.objects.contains_key(&ObjectRef::namespace(namespace))
                 || cluster.objects_in(namespace).next().is_some()
@@ -61,7 +62,8 @@ impl Controller {
 
     /// Returns the [`DataRecord`] to write to the object, or `None` if the record stays or is not known yet.
     pub(super) fn new_data_record(&self, federated: &FederatedObject) -> Option<DataRecord> {
-        let (old, assignment) = (federated.data.as_ref(), &self.data_assignment(federated)?);
+        let old = federated.data.as_ref();
+        let assignment = &self.data_assignment(federated)?;
         if old.is_some() && !federated.is_data_stored {
             return old.cloned();
         }
@@ -88,7 +90,8 @@ impl Controller {
         if federated.key.kind == Kind::Namespace && copies.any(|copy| copy.key.kind.is_workload()) {
             return Some(Vec::new());
         }
-        let (mut results, mut is_complete) = (Vec::new(), true);
+        let mut results = Vec::new();
+        let mut is_complete = true;
         for (name, cluster) in self.clusters.iter().filter(|(name, _)| self.is_searched(federated, assignment, name)) {
             let failure = cluster.progress.get(&federated.key).and_then(|progress| progress.failure.as_ref());
             let has_failed = failure.is_some_and(|one| one.problem.is_some() || one.attempts > MAX_SILENT_FAILURES);

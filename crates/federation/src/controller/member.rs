@@ -87,7 +87,8 @@ impl Controller {
     /// Returns the step for a federated object that exists and has valid annotations.
     fn copy_step(&self, copy: &MemberCopy, cluster: &MemberState) -> Step {
         let MemberCopy { now, name, federated, assignment, .. } = *copy;
-        let (kind, is_assigned) = (federated.key.kind, assignment.contains(name));
+        let kind = federated.key.kind;
+        let is_assigned = assignment.contains(name);
         let Some(object) = cluster.objects.get(&federated.key) else {
             return if is_assigned { self.creation_step(copy) } else { Step::Settled };
         };
@@ -253,7 +254,9 @@ impl Controller {
     /// Returns the step that must come before `object` gets the current template and the new `replicas`, if there is one.
     fn delay_step(&self, copy: &MemberCopy, object: &MemberObject, replicas: Option<u32>) -> Option<Step> {
         let MemberCopy { name, federated, assignment, .. } = *copy;
-        let (kind, cluster, is_idle) = (federated.key.kind, &self.clusters[name], !assignment.contains(name));
+        let kind = federated.key.kind;
+        let cluster = &self.clusters[name];
+        let is_idle = !assignment.contains(name);
         // A cluster that has just returned keeps serving. The majority will notice its return in a moment.
         if is_idle && cluster.is_dead {
             return Some(Step::Wait);
@@ -447,7 +450,8 @@ fn refusal_step(kind: Kind, refusal: Refusal) -> Step {
             Step::problem("Forbidden", format!("the account of the federation may not list {kind} in this cluster"))
         }
         Refusal::UnknownKind => {
-            let (name, version) = (kind.name(), kind.api_version());
+            let name = kind.name();
+            let version = kind.api_version();
             let message =
                 format!("the cluster has no kind {name} in {version}; install its CustomResourceDefinition there");
             Step::problem("UnknownKind", message)
@@ -459,7 +463,8 @@ fn refusal_step(kind: Kind, refusal: Refusal) -> Step {
 fn scaling_step(copy: &MemberCopy, object: &MemberObject, replicas: Option<u32>) -> Option<Step> {
     let is_needed = |count: &u32| replicas != object.replicas || object.is_autoscaled && *count > 0;
     let count = replicas.filter(is_needed)?;
-    let (progress, difference) = (copy.progress, replicas_difference(replicas, object));
+    let progress = copy.progress;
+    let difference = replicas_difference(replicas, object);
     let is_accepted = progress.is_some_and(|one| one.has_yielded(&difference) || one.admitted.contains(&difference));
     let replicas = (!is_accepted).then_some(count)?;
     let is_revert = progress.is_some_and(|progress| progress.written_replicas == Some(replicas));

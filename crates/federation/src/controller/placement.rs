@@ -315,7 +315,8 @@ impl Controller {
     /// Reports whether `copy` serves a Service in a cluster that its namespace is leaving, while another workload must still
     /// stay there because its replicas are not ready elsewhere.
     fn has_callers(&self, copy: &MemberCopy) -> bool {
-        let (name, namespace) = (copy.name, &copy.federated.key.namespace);
+        let name = copy.name;
+        let namespace = &copy.federated.key.namespace;
         let is_leaving = |federated: &FederatedObject, assignment: &Assignment| {
             let object = self.clusters[name].copy_of(federated);
             let has_pods = object.is_some_and(MemberObject::has_ready_pod);
@@ -386,7 +387,8 @@ impl Controller {
     /// Reports whether the member `name` may get the new pod template of a workload now.
     pub(super) fn may_replace_pods(&self, federated: &FederatedObject, name: &str) -> bool {
         let (key, Some(budget)) = (&federated.key, federated.budget) else { return true };
-        let (mut clusters, mut index) = (Vec::new(), None);
+        let mut clusters = Vec::new();
+        let mut index = None;
         for (other, cluster) in self.clusters.iter().filter(|(_, cluster)| cluster.is_reachable) {
             if !cluster.is_listed(key.kind) && !cluster.refused.contains_key(&key.kind) {
                 // The template may already have failed there.
@@ -431,7 +433,8 @@ fn capacity(now: Timestamp, cluster: &MemberState, key: &ObjectRef) -> u32 {
 /// Returns the state of a workload's rollout in a cluster, or `None` if the cluster has no copy.
 fn rollout_state(cluster: &MemberState, federated: &FederatedObject) -> Option<RolloutCluster> {
     let object = cluster.copy_of(federated)?;
-    let (status, progress) = (&object.status, cluster.progress.get(&federated.key));
+    let status = &object.status;
+    let progress = cluster.progress.get(&federated.key);
     let is_applying = progress.is_some_and(|progress| progress.applying.is_some());
     let has_problem = progress.is_some_and(|progress| {
         matches!(progress.state, Some(PropagationState::Problem { .. }))

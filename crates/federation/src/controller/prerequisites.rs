@@ -29,7 +29,8 @@ impl Controller {
 
     /// Returns the step of `copy` while the member lacks the current version of a ConfigMap or Secret of its pods, or a claim.
     pub(super) fn dependency_step(&self, copy: &MemberCopy) -> Option<Step> {
-        let (federated, cluster) = (copy.federated, &self.clusters[copy.name]);
+        let federated = copy.federated;
+        let cluster = &self.clusters[copy.name];
         federated.key.kind.pod_template_path()?;
         federated.dependencies.iter().chain(&federated.optional_dependencies).find_map(|key| {
             let needed = self.federated.get(key).filter(|one| !one.is_deleted && !self.is_local(one))?;

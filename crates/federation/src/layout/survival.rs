@@ -109,7 +109,8 @@ impl NamespaceLayout {
         object: &FederatedObject,
         clusters: &[LayoutCluster],
     ) -> Result<Survives, (ObjectRef, Obstacle)> {
-        let (kind, assignment) = (object.key.kind, self.assign(object, clusters.iter().copied()));
+        let kind = object.key.kind;
+        let assignment = self.assign(object, clusters.iter().copied());
         let working = || clusters.iter().filter(|cluster| !cluster.is_lost);
         let with_pods = assignment.clusters_with_pods(object);
         let count = working().filter(|cluster| with_pods.contains(&cluster.name)).count();

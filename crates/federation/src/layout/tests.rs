@@ -31,7 +31,8 @@ fn object(text: &str) -> FederatedObject {
         annotations["signpost.dev/recorded-data"] = json!(json!({"uid": "u", "copies": copies}).to_string());
     }
     let claim = json!({"persistentVolumeClaim": {"claimName": words.contains(&"mounts").then_some("data")}});
-    let (labels, replicas) = (json!({"app": words[1]}), words.get(2).and_then(|word| word.parse::<u32>().ok()));
+    let labels = json!({"app": words[1]});
+    let replicas = words.get(2).and_then(|word| word.parse::<u32>().ok());
     let pod = json!({"volumes": [{"secret": {"secretName": "tls", "optional": !words.contains(&"tls")}}, claim]});
     let object = json!({
         "metadata": {"name": words[1], "uid": "u", "resourceVersion": "1", "annotations": annotations, "labels": labels},
@@ -54,7 +55,8 @@ fn place(annotations: &str, objects: &str, faults: &str) -> String {
 fn lay_out(annotations: &str, objects: &str, faults: &str) -> (NamespaceLayout, String) {
     let namespace = object(&format!("Namespace shop recorded-order=a,b,c {annotations}"));
     let objects: Vec<FederatedObject> = objects.split("; ").map(object).collect();
-    let (names, labels) = (["c", "b", "a"].map(ClusterName::from), ClusterLabels::new());
+    let names = ["c", "b", "a"].map(ClusterName::from);
+    let labels = ClusterLabels::new();
     let clusters = names.each_ref().map(|name| LayoutCluster {
         name,
         labels: &labels,

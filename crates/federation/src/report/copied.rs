@@ -14,7 +14,8 @@ const MAX_ADDRESSES: usize = 16;
 
 /// Returns the merge patch for `status`, or `None` if the status is already right or no member has one.
 pub(super) fn status_patch(federated: &FederatedObject, clusters: &[&CopyReport]) -> Option<Value> {
-    let (kind, current) = (federated.key.kind, &federated.status);
+    let kind = federated.key.kind;
+    let current = &federated.status;
     if federated.has_finished() {
         return None;
     }

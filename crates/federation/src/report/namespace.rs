@@ -68,7 +68,8 @@ fn placed(layout: &NamespaceLayout) -> Option<StatusCondition> {
     let used = if used.is_empty() { "no cluster".to_owned() } else { list(&used) };
     let lost = if layout.usable.contains(home) { "" } else { ", which is lost" };
     let mut message = format!("The namespace uses {used}; its home is {home}{lost}.");
-    let (mut status, mut reason) = ("True", "AllClusters");
+    let mut status = "True";
+    let mut reason = "AllClusters";
     if let Some((object, limit)) = &layout.limit {
         let clusters = if layout.width == 1 { "one cluster".to_owned() } else { format!("{} clusters", layout.width) };
         let cause = match limit {

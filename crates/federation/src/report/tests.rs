@@ -132,7 +132,8 @@ fn condition(federated: &FederatedObject, name: &str) -> String {
 /// Returns what `kubectl rollout status` reports (kubectl, pkg/polymorphichelpers/rollout_status.go).
 fn rollout_status(federated: &FederatedObject) -> String {
     let number = |name: &str| federated.status[name].as_i64().unwrap_or(0);
-    let (desired, updated) = (i64::from(federated.replicas.unwrap()), number("updatedReplicas"));
+    let desired = i64::from(federated.replicas.unwrap());
+    let updated = number("updatedReplicas");
     if number("observedGeneration") < federated.generation.unwrap() {
         "not observed".to_string()
     } else if condition(federated, "Progressing").contains("ProgressDeadlineExceeded") {
@@ -348,7 +349,8 @@ fn a_job_in_several_clusters_ends_with_its_last_run() {
         end.inspect(|end| status["completionTime"] = json!(end));
         status
     };
-    let (early, late) = (ended("Complete", "1", Some("2")), ended("Complete", "3", Some("4")));
+    let early = ended("Complete", "1", Some("2"));
+    let late = ended("Complete", "3", Some("4"));
     for (members, expected) in [
         ([early.clone(), json!({"startTime": "3", "active": 1})], json!({"startTime": "1"})),
         ([early.clone(), late.clone()], ended("Complete", "1", Some("4"))),

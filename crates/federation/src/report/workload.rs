@@ -42,7 +42,8 @@ pub fn set_status(
     fields: &mut Map<String, Value>,
     conditions: &mut StatusConditions,
 ) {
-    let (kind, totals) = (federated.key.kind, Totals::new(federated, clusters));
+    let kind = federated.key.kind;
+    let totals = Totals::new(federated, clusters);
     let Totals { replicas, updated, ready, available: available_replicas } = totals;
     let desired = federated.replicas.unwrap_or(replicas);
     let unavailable = desired.saturating_sub(available_replicas);
@@ -94,7 +95,8 @@ pub fn set_status(
     if failures.is_empty() {
         conditions.remove(REPLICA_FAILURE);
     } else {
-        let (reason, message) = ("FailedCreate".to_string(), join(failures, "; "));
+        let reason = "FailedCreate".to_string();
+        let message = join(failures, "; ");
         conditions.set(StatusCondition { name: REPLICA_FAILURE, status: "True", reason, message });
     }
 }
@@ -129,7 +131,8 @@ impl Totals {
         let possible = scale.down(totals.updated.saturating_add(outdated));
         let updated = scale.down(totals.updated).max(previous.min(possible));
         let old = scale.up(totals.replicas.saturating_sub(totals.updated.saturating_add(outdated)));
-        let (ready, available) = (scale.down(totals.ready), scale.down(totals.available));
+        let ready = scale.down(totals.ready);
+        let available = scale.down(totals.available);
         totals = Totals { replicas: possible.saturating_add(old), updated, ready, available };
 
         // The API server rejects a status that violates these limits.

@@ -47,7 +47,8 @@ pub fn start(listener: TcpListener, state: FederateAdmin, stop: CancellationToke
 }
 
 fn router(state: Arc<FederateAdmin>) -> Router {
-    let (hosts, metrics) = (Arc::clone(&state.hosts), Arc::clone(&state.metrics));
+    let hosts = Arc::clone(&state.hosts);
+    let metrics = Arc::clone(&state.metrics);
     let router = Router::new()
         .route("/livez", get(show_liveness))
         .route("/readyz", get(show_readiness))
@@ -143,7 +144,8 @@ mod tests {
             FederateAdmin { controller: Arc::clone(&controller), metrics, liveness, hosts, latest: Mutex::default() };
         let _end = start(listener, state, CancellationToken::new()).unwrap();
 
-        let (mut slow, mut ready) = (None, String::new());
+        let mut slow = None;
+        let mut ready = String::new();
         controller.while_locked(|| {
             let mut stream = TcpStream::connect(address).unwrap();
             stream.set_read_timeout(Some(DEADLINE)).unwrap();

@@ -72,7 +72,8 @@ mod tests {
             let balancer: Balancer = (host.into(), socket.local_addr().unwrap().port());
             (socket, balancer)
         });
-        let (mut probes, both) = (Probes::default(), BTreeSet::from([one.clone(), other]));
+        let mut probes = Probes::default();
+        let both = BTreeSet::from([one.clone(), other]);
         assert_eq!(probes.dead_since(both.clone()).await, None, "none was ever reached");
         for socket in [first, second] {
             let listener = socket.listen(8).unwrap();

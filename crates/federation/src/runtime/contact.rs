@@ -142,7 +142,8 @@ pub async fn run(
     restart: impl Fn(),
 ) {
     let server = crate::request::server_name(target);
-    let (api, first) = (Api::<Namespace>::all(client), ListParams::default().limit(1));
+    let api = Api::<Namespace>::all(client);
+    let first = ListParams::default().limit(1);
     let mut history = History::new(Instant::now());
     loop {
         let (probe, error) = match timeout(PROBE_TIMEOUT, api.list_metadata(&first)).await {
@@ -195,7 +196,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_member_is_lost_sooner_if_its_load_balancers_are_dead_too() {
-        let (contacts, names) = (Contacts::default(), ["api", "balancers", "both"].map(ClusterName::from));
+        let contacts = Contacts::default();
+        let names = ["api", "balancers", "both"].map(ClusterName::from);
         contacts.set_clusters(names.iter().cloned());
         names[1..].iter().for_each(|name| contacts.set_balancers_dead_since(name, Some(Instant::now())));
         for (seconds, expected) in [(29, ""), (1, "both"), (269, "both"), (1, "api both")] {

@@ -255,7 +255,8 @@ mod tests {
 
     #[test]
     fn counters_of_a_removed_cluster_disappear() {
-        let (metrics, status) = (FederateMetrics::new(), status(std::iter::empty()));
+        let metrics = FederateMetrics::new();
+        let status = status(std::iter::empty());
         let request = ApiCall::Member(MemberRequest::FindForeignObjects);
         for cluster in ["east", "west"] {
             let target = Target::Member(cluster.into());

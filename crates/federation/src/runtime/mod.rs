@@ -153,10 +153,13 @@ impl Runtime {
 
     /// Starts the leader election, the voting on unreachable member clusters, and the writer of Kubernetes Events.
     fn start_services(&mut self, federation: &Client, events: mpsc::Receiver<crate::request::UserEvent>) {
-        let (settings, controller, stop, client) =
-            (Arc::clone(&self.settings), Arc::clone(&self.controller), self.stop_services.clone(), federation.clone());
+        let settings = Arc::clone(&self.settings);
+        let controller = Arc::clone(&self.controller);
+        let stop = self.stop_services.clone();
+        let client = federation.clone();
         self.services.spawn(async move {
-            let (namespace, identity) = (&*settings.federation.namespace, &*settings.identity);
+            let namespace = &*settings.federation.namespace;
+            let identity = &*settings.identity;
             let report = |Standing { leader_until, is_reconnected, .. }| {
                 // A leadership must not start with objects from before an interruption, because the federation API may
                 // have been restored from a backup.
@@ -167,17 +170,22 @@ impl Runtime {
             };
             Candidate { client, namespace, lease: votes::LEASE, identity, gaps: None }.run(stop, report).await;
         });
-        let (settings, controller, stop, client) =
-            (Arc::clone(&self.settings), Arc::clone(&self.controller), self.stop_services.clone(), federation.clone());
+        let settings = Arc::clone(&self.settings);
+        let controller = Arc::clone(&self.controller);
+        let stop = self.stop_services.clone();
+        let client = federation.clone();
         let contacts = Arc::clone(&self.contacts);
         self.services.spawn(async move {
             votes::run(client, &settings.federation, &settings.identity, &contacts, &controller, stop).await;
         });
-        let (controller, stop) = (Arc::clone(&self.controller), self.stop_services.clone());
+        let controller = Arc::clone(&self.controller);
+        let stop = self.stop_services.clone();
         self.services.spawn(async move {
             stop.run_until_cancelled(controller.log_pauses()).await;
         });
-        let (settings, metrics, client) = (Arc::clone(&self.settings), Arc::clone(&self.metrics), federation.clone());
+        let settings = Arc::clone(&self.settings);
+        let metrics = Arc::clone(&self.metrics);
+        let client = federation.clone();
         let stop = self.stop_services.clone();
         self.services.spawn(async move {
             let write = user_events::run(client, &settings.identity, events, metrics);
@@ -213,9 +221,11 @@ impl Runtime {
     /// Starts the tasks for one API server: its watches, and the worker that sends the controller's requests to it.
     fn start_server(&mut self, target: Target, client: CheckedClient, stop: CancellationToken) {
         let api = ApiServer::new(client.kube.clone(), &self.settings.federation.federation);
-        let (controller, metrics) = (Arc::clone(&self.controller), Arc::clone(&self.metrics));
+        let controller = Arc::clone(&self.controller);
+        let metrics = Arc::clone(&self.metrics);
         self.workers.spawn(worker::run(target.clone(), api, controller, metrics, stop.clone()));
-        let (settings, controller) = (Arc::clone(&self.settings), Arc::clone(&self.controller));
+        let settings = Arc::clone(&self.settings);
+        let controller = Arc::clone(&self.controller);
         let contacts = Arc::clone(&self.contacts);
         self.services.spawn(async move {
             let observe = observe::run(&target, client, &settings.federation, &controller, &contacts);

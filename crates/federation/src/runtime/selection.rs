@@ -54,7 +54,8 @@ impl ObjectSelection {
 
     /// Selects the ConfigMaps in which the controller keeps its own state.
     pub fn records(client: CheckedClient, namespace: &str) -> Self {
-        let (namespace, label) = (Some(namespace.to_owned()), Some(RECORD_LABEL.to_owned()));
+        let namespace = Some(namespace.to_owned());
+        let label = Some(RECORD_LABEL.to_owned());
         Self { namespace, label, ..Self::all(client, Kind::ConfigMap) }
     }
 
@@ -66,7 +67,8 @@ impl ObjectSelection {
     /// Lists the objects once. `read` converts each object into a `T`, or returns `None` to skip it.
     pub async fn list<T>(&self, read: impl Fn(Json<'_>) -> Option<T>) -> Result<Listed<T>, ApiError> {
         self.confirm_identity().await?;
-        let (api, mut objects) = (self.client.api(), Vec::new());
+        let api = self.client.api();
+        let mut objects = Vec::new();
         let collect = |object| {
             objects.extend(self.parse(&object).and_then(&read));
             Ok(())
@@ -85,7 +87,8 @@ impl ObjectSelection {
         emit: impl FnMut(ObjectChange<T>),
     ) {
         let store = ChangeStore { selection: self, server, read, emit: Mutex::new(emit), failures: AtomicU32::new(0) };
-        let (api, collection) = (self.client.api(), self.collection());
+        let api = self.client.api();
+        let collection = self.collection();
         loop {
             restart.mark_unchanged();
             // Each kind has its own retry delays, so that a broken custom resource does not delay the others.
@@ -189,7 +192,9 @@ impl<T, R: Fn(Json<'_>) -> Option<T>, E: FnMut(ObjectChange<T>)> ReflectorStore 
             None => !is_repeated && error.reason() == ErrorReason::Protocol,
         };
         if is_logged {
-            let (server, kind, error) = (self.server, self.selection.kind.name(), error.to_string());
+            let server = self.server;
+            let kind = self.selection.kind.name();
+            let error = error.to_string();
             tracing::warn!(server, kind, error, "cannot watch objects, retrying");
         }
     }

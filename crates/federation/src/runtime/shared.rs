@@ -174,7 +174,8 @@ impl SharedController {
 
     /// Logs when and why the controller pauses its writes. After a restore of the federation API, an operator must act.
     pub async fn log_pauses(&self) {
-        let (mut previous, mut logged) = (None, None);
+        let mut previous = None;
+        let mut logged = None;
         loop {
             sleep(PAUSE_INTERVAL).await;
             let reason = self.lock().controller.paused();

@@ -176,8 +176,12 @@ mod tests {
 
     #[test]
     fn a_cluster_is_dead_if_this_instance_and_the_majority_cannot_reach_it() {
-        let (lost, other, fine) = (vote("a"), vote("b"), LostMembers::new());
-        let (lost_vote, other_vote, fine_vote) = (Some(&lost), Some(&other), Some(&fine));
+        let lost = vote("a");
+        let other = vote("b");
+        let fine = LostMembers::new();
+        let lost_vote = Some(&lost);
+        let other_vote = Some(&other);
+        let fine_vote = Some(&fine);
         // Own vote, votes of the others, whether the cluster was dead before, and whether it is dead now.
         let cases: [(&LostMembers, &[Option<&LostMembers>], bool, bool); 14] = [
             (&lost, &[], false, true),

@@ -36,7 +36,8 @@ pub async fn run(
             match controller.next_work(&target) {
                 Work::Request(key, request) => open.push(async {
                     // Moves the request into the future.
-                    let (key, request) = (key, request);
+                    let key = key;
+                    let request = request;
                     let start = Instant::now();
                     let result = api.execute(&key, &request).await;
                     metrics.count_request(&target, &request, &result, start.elapsed());

@@ -73,7 +73,8 @@ impl StoredObject {
 
     /// Reports whether the cluster's own controllers have work with the object.
     pub fn needs_reconciliation(&self) -> bool {
-        let (object, metadata) = (&self.value, &self.value["metadata"]);
+        let object = &self.value;
+        let metadata = &self.value["metadata"];
         if self.is_deleted() {
             return metadata["finalizers"].as_array().is_some_and(|list| list.iter().any(|one| one == OTHER_FINALIZER));
         }
@@ -105,7 +106,8 @@ impl Change {
     /// Describes the change for the trace.
     pub fn summary(&self) -> String {
         let Some(after) = &self.after else { return "gone".to_owned() };
-        let (metadata, spec) = (&after.value["metadata"], &after.value["spec"]);
+        let metadata = &after.value["metadata"];
+        let spec = &after.value["spec"];
         let mut text = format!("revision {}, UID {}", metadata["resourceVersion"], metadata["uid"]);
         let fields = [
             ("annotations", &metadata["annotations"]),
@@ -210,8 +212,10 @@ impl ApiServer {
     pub fn apply(&mut self, key: &ObjectRef, object: &Value) -> Result<Arc<StoredObject>, Failure> {
         let mut applied = object.clone();
         let metadata = applied["metadata"].as_object_mut().expect("the controller sends metadata");
-        let (uid, revision) = (metadata.remove("uid"), metadata.remove("resourceVersion"));
-        let (uid, revision) = (uid.unwrap_or_default(), revision.unwrap_or_default());
+        let uid = metadata.remove("uid");
+        let revision = metadata.remove("resourceVersion");
+        let uid = uid.unwrap_or_default();
+        let revision = revision.unwrap_or_default();
         let Some(stored) = self.objects.get(key).cloned() else {
             if !uid.is_null() {
                 return Err(Failure::Stale);

@@ -185,7 +185,8 @@ impl Simulation {
 
     /// Checks the number of replicas in each cluster.
     fn check_sum(&self, federated: &FederatedObject) -> Result<(), Violation> {
-        let (key, servers) = (&federated.key, 1..self.servers.len());
+        let key = &federated.key;
+        let servers = 1..self.servers.len();
         let planned: Vec<Option<u32>> =
             servers.clone().map(|server| self.planned_replicas(server, federated)).collect();
         if !key.kind.has_replicas() || self.has_unfinished_move(federated) || planned.iter().all(Option::is_none) {

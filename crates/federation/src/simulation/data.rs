@@ -100,7 +100,8 @@ impl Simulation {
         volumes: &Volumes,
         before: Option<&StoredObject>,
     ) -> Result<(), Violation> {
-        let (key, member) = (&flight.key, &self.servers[flight.server]);
+        let key = &flight.key;
+        let member = &self.servers[flight.server];
         // Another rule checks that a user has asked for the deletion.
         let is_deletion = matches!(flight.request, ApiCall::Member(MemberRequest::Delete { .. }));
         for (owner, contents) in volumes.iter().filter(|(owner, _)| !is_deletion || *owner != key) {
@@ -140,7 +141,8 @@ impl Simulation {
 
     /// Reports whether `server` runs the state of `source`, and the controller can know this.
     fn is_second_instance(&self, server: usize, source: &FederatedObject, history: &StateHistory) -> bool {
-        let (key, member) = (&source.key, &self.servers[server]);
+        let key = &source.key;
+        let member = &self.servers[server];
         let is_copy = member.get(key).is_some_and(|stored| stored.is_copy_of(source));
         let is_hidden = self.plan.has_fault(history.created.saturating_sub(NOTICE_TIME), self.now, |fault| {
             matches!(fault, Fault::MemberDown { cluster } | Fault::MemberCutOff { cluster, .. } | Fault::MemberSlow { cluster } if *cluster == server)

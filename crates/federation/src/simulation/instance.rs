@@ -179,8 +179,8 @@ impl Simulation {
             return;
         }
         let wanted = if server == 0 { all_kinds() } else { controller.watched_kinds().clone() };
-        let (new, stream): (Vec<Kind>, u64) =
-            (wanted.into_iter().filter(|kind| started.insert(*kind)).collect(), *stream);
+        let new: Vec<Kind> = wanted.into_iter().filter(|kind| started.insert(*kind)).collect();
+        let stream: u64 = *stream;
         for kind in new {
             self.push_within(0, 10 * SECOND, Step::List { instance, server, stream, kind });
         }
@@ -299,7 +299,8 @@ impl Simulation {
         if self.instances[instance].epoch != epoch || !self.instances[instance].is_running() {
             return Ok(());
         }
-        let (is_reachable, is_dead) = (!self.is_blocked(instance, server), self.verdicts[server].0);
+        let is_reachable = !self.is_blocked(instance, server);
+        let is_dead = self.verdicts[server].0;
         let now = self.timestamp();
         self.trace(|_| format!("instance {instance}: {cluster} is reachable: {is_reachable}, dead: {is_dead}"));
         let controller = &mut self.instances[instance].controller;

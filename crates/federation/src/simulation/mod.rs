@@ -224,7 +224,8 @@ impl Simulation {
         };
         for n in 0..simulation.plan.incidents.len() {
             let incident = &simulation.plan.incidents[n];
-            let (from, until) = (incident.from, incident.until);
+            let from = incident.from;
+            let until = incident.until;
             simulation.push(from, Step::FaultStart(n));
             simulation.push(until, Step::FaultEnd(n));
         }
@@ -324,7 +325,8 @@ impl Simulation {
     fn publish(&mut self) {
         for server in 0..self.servers.len() {
             while let Some(change) = self.servers[server].changes.get(self.published[server]) {
-                let (key, after) = (change.key.clone(), change.after.clone());
+                let key = change.key.clone();
+                let after = change.after.clone();
                 self.published[server] += 1;
                 let position = self.published[server];
                 self.trace(|simulation| {

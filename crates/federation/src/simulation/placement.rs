@@ -67,7 +67,8 @@ impl Simulation {
 
     /// Returns the replicas that a member should have while all members work, or `None` if it needs no copy.
     pub(super) fn planned_replicas(&self, server: usize, federated: &FederatedObject) -> Option<u32> {
-        let (namespace, labels) = (&federated.key.namespace, ClusterLabels::new());
+        let namespace = &federated.key.namespace;
+        let labels = ClusterLabels::new();
         let names =
             self.targets.iter().filter_map(|target| if let Target::Member(name) = target { Some(name) } else { None });
         let clusters: Vec<LayoutCluster> =
@@ -277,7 +278,9 @@ impl Simulation {
 
     /// Checks the status of a federated object after all faults have ended.
     pub(super) fn check_status(&self, federated: &FederatedObject) -> Result<(), Violation> {
-        let (key, status, servers) = (&federated.key, &federated.status, 1..self.servers.len());
+        let key = &federated.key;
+        let status = &federated.status;
+        let servers = 1..self.servers.len();
         let is_untouched = servers.clone().all(|server| self.rules.local_changes(server, key) == 0);
         if is_untouched && status.to_string().contains("Conflict") {
             return violation(Rule::AdmissionIsAccepted, format!("{key}: {status}"));

@@ -204,7 +204,8 @@ impl Rules {
     /// Checks that the controller may write to an existing object.
     fn check_owner(&mut self, key: &ObjectRef, before: &StoredObject, after: &StoredObject) -> Result<(), Violation> {
         let mark = |stored: &StoredObject| stored.member.as_ref().and_then(|member| member.mark.clone());
-        let (old, new) = (mark(before).filter(|_| before.is_marked()), mark(after));
+        let old = mark(before).filter(|_| before.is_marked());
+        let new = mark(after);
         let Some(new) = new.filter(|_| after.is_marked()) else { return Ok(()) };
         let is_own = old.as_ref().is_some_and(|old| old.source_uid == new.source_uid);
         if is_own || before.may_return() {
@@ -240,7 +241,8 @@ impl Rules {
         let is_older =
             old_mark.source_uid == new_mark.source_uid && old_mark.source_revision > new_mark.source_revision;
         if is_older && old_mark.template_hash != new_mark.template_hash {
-            let (old, new) = (old_mark.source_revision, new_mark.source_revision);
+            let old = old_mark.source_revision;
+            let new = new_mark.source_revision;
             return violation(Rule::NewerIsKept, format!("{key}: overwrites revision {old} with {new}"));
         }
         let is_overruled = old_mark.source_replicas != new_mark.source_replicas || new.replicas == Some(0);
@@ -389,7 +391,8 @@ impl Simulation {
         before: Option<&StoredObject>,
         after: &StoredObject,
     ) -> Result<(), Violation> {
-        let (old, new) = (before.map_or(0, |before| before.replicas()), after.replicas());
+        let old = before.map_or(0, |before| before.replicas());
+        let new = after.replicas();
         let current = self.servers[0].get(key).and_then(|stored| stored.federated.as_ref());
         let has_room =
             |one: &&FederatedObject| self.plan.capacities.iter().all(|capacity| Some(*capacity) >= one.replicas);
@@ -458,7 +461,8 @@ impl Simulation {
         let others = self.servers[1..].iter().filter(|other| other.number != server).filter_map(|other| other.get(key));
         let elsewhere: u32 = others.filter(|stored| stored.is_marked()).map(|stored| stored.ready()).sum();
         if elsewhere + after.ready() < total {
-            let (old, new) = (before.ready(), after.ready());
+            let old = before.ready();
+            let new = after.ready();
             let details =
                 format!("{key}: decrease from {old} to {new} ready replicas, {elsewhere} elsewhere of {total}");
             return violation(Rule::ReadyBeforeDecrease, details);

@@ -56,7 +56,8 @@ pub fn differences(kind: Kind, desired: &Json<'_>, actual: &Json<'_>) -> Vec<Dif
     let mut comparison =
         FieldComparison { has_keyed_lists: !matches!(kind, Kind::Other(_)), ..FieldComparison::default() };
     comparison.enter("metadata", |comparison| {
-        let (desired, actual) = (desired.get("metadata"), actual.get("metadata"));
+        let desired = desired.get("metadata");
+        let actual = actual.get("metadata");
         comparison.compare_section("labels", desired, actual);
         comparison.compare_section("annotations", desired, actual);
     });

@@ -102,7 +102,8 @@ fn mark(template: &Template) -> Mark {
 fn round_trips() -> impl Iterator<Item = (Kind, Value, Value)> {
     include_str!("testdata/round_trip.jsonl").lines().map(|line| {
         let mut pair: Value = serde_json::from_str(line).unwrap();
-        let (federated, member) = (pair["federated"].take(), pair["member"].take());
+        let federated = pair["federated"].take();
+        let member = pair["member"].take();
         let kind = Kind::KNOWN.into_iter().find(|kind| kind.name() == federated["kind"]).unwrap();
         (kind, federated, member)
     })

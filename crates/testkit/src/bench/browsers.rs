@@ -94,7 +94,8 @@ fn query_for(random: &mut Random, name: fn(&mut Random) -> String) -> Vec<u8> {
 pub fn check_addresses(answer: &[u8], gateways: Gateways) -> Result<(), String> {
     let message = Message::from_vec(answer).map_err(|error| error.to_string())?;
     let question = message.queries.first().ok_or("the answer has no question")?;
-    let (name, qtype) = (question.to_string(), question.query_type());
+    let name = question.to_string();
+    let qtype = question.query_type();
     if (qtype, gateways) == (RecordType::AAAA, Gateways::Ipv4) {
         return expect_equal(&name, &(message.answers.len(), message.authorities.len()), &(0, 1));
     }

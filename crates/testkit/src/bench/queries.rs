@@ -199,7 +199,8 @@ pub fn write_burst(mix: Mix, count: usize, tag: u16, burst: &mut Vec<u8>, random
 pub fn request_cookie(server: SocketAddr) -> io::Result<Cookie> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
     socket.set_read_timeout(Some(COOKIE_TIMEOUT))?;
-    let (mut query, mut answer) = (Vec::new(), [0; MAX_UDP_PAYLOAD]);
+    let mut query = Vec::new();
+    let mut answer = [0; MAX_UDP_PAYLOAD];
     write_burst(Mix::Cookie, 1, 0, &mut query, &mut Random::new(1));
     socket.send_to(&query, server)?;
     let length = socket.recv(&mut answer)?;
@@ -252,7 +253,8 @@ fn write_query(mix: Mix, long: bool, tag: u16, out: &mut Vec<u8>, random: &mut R
         Kind::NxDomain => {
             // Each name is new, so that no server can answer from a cache.
             let mut name = *b"nx-xxxxxxxxxxxxxxxxxxx";
-            let (left, right) = (random.draw(), random.draw());
+            let left = random.draw();
+            let right = random.draw();
             let bits = u128::from(left) << 64 | u128::from(right);
             for (index, octet) in name[3..].iter_mut().enumerate() {
                 *octet = b"abcdefghijklmnopqrstuvwxyz234567"[(bits >> (5 * index)) as usize & 31];
@@ -404,7 +406,8 @@ pub(super) fn expect_equal<T: PartialEq + std::fmt::Debug>(name: &str, actual: &
 
 /// Returns the input of dnsperf: one line with name and type for each query.
 pub fn dnsperf_input(mix: Mix, count: usize, random: &mut Random) -> String {
-    let (mut text, mut query) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut query = Vec::new();
     for _ in 0..count {
         write_burst(mix, 1, 0, &mut query, random);
         let mut at = 12;

@@ -39,7 +39,8 @@ fn zone(addresses: impl Fn(&str, u32) -> String) -> String {
         let name = format!("{}.{}", service_name(number), namespace(number));
         text += &addresses(&name, number);
         for cluster in 0..CLUSTERS {
-            let (target, address) = (srv_target(cluster, number), ingress(cluster, number));
+            let target = srv_target(cluster, number);
+            let address = ingress(cluster, number);
             write!(
                 text,
                 "{target} A {address}\n_client._tcp.{name} SRV 0 100 {PORT} {target}\n\

@@ -40,7 +40,8 @@ pub struct PodProcess<'a> {
 impl<'c> Kubelet<'c> {
     /// Creates the Pods, and waits until they are ready and accept commands.
     pub fn start(cluster: &'c Cluster, pods: &[PodProcess<'_>]) -> Kubelet<'c> {
-        let (directory, port) = (cluster.directory.path(), free_port());
+        let directory = cluster.directory.path();
+        let port = free_port();
         let node = json!({
             "apiVersion": "v1", "kind": "Node", "metadata": {"name": NAME},
             "status": {
@@ -108,7 +109,8 @@ impl PodProcess<'_> {
     }
 
     fn kwok_rules(&self) -> [Value; 2] {
-        let (address, port) = (self.admin.ip(), self.admin.port());
+        let address = self.admin.ip();
+        let port = self.admin.port();
         let forward = match self.namespace {
             None => json!({"ports": [ADMIN_PORT], "target": {"address": address, "port": port}}),
             Some(namespace) => {

@@ -104,7 +104,8 @@ impl ApiConnection {
                 if from + 1 < items.len() {
                     metadata["continue"] = json!((from + 1).to_string());
                 }
-                let (kind, group) = ("PartialObjectMetadataList", "meta.k8s.io/v1");
+                let kind = "PartialObjectMetadataList";
+                let group = "meta.k8s.io/v1";
                 let items = items.get(from..(from + 1).min(items.len()));
                 return Ok(json!({"kind": kind, "apiVersion": group, "metadata": metadata, "items": items}).to_string());
             }

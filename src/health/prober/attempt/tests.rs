@@ -382,7 +382,8 @@ async fn an_https_probe_accepts_any_certificate() {
 #[tokio::test]
 async fn a_grpc_probe_checks_the_status_of_the_service() {
     let grpc = GrpcServer { services: vec![("", 1), ("shop.v1.Cart", 2), ("shop.v1.Search", 1)] };
-    let (plain, secure) = (serve(grpc.clone()).await, serve(TlsServer::new(b"h2", grpc)).await);
+    let plain = serve(grpc.clone()).await;
+    let secure = serve(TlsServer::new(b"h2", grpc)).await;
     for (spec, result) in [
         ("", Ok(())),
         (" service=shop.v1.Search", Ok(())),

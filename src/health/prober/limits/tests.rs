@@ -84,7 +84,8 @@ fn probes_with_one_destination_are_delayed_and_not_omitted() {
         let per_second = starts / seconds;
         assert!((rate * 9 / 10..=rate * 11 / 10).contains(&per_second), "{case}: {per_second} probes per second");
         let counts = || foreign.iter().map(|outcome| outcome.starts);
-        let (min, max) = (counts().min().unwrap(), counts().max().unwrap());
+        let min = counts().min().unwrap();
+        let max = counts().max().unwrap();
         assert!(min > 0 && max - min <= 2, "{case}: {min} to {max} probes of a target");
         for outcome in own {
             assert!(outcome.starts >= 11 && outcome.max_delay < SECOND, "{case}: {outcome:?}");
@@ -116,7 +117,8 @@ fn one_cluster_does_not_displace_the_probes_of_others() {
 fn start_hanging(limits: &mut ProbeLimits, cluster: &str, target: impl Fn(u32) -> Probe, now: &mut Instant) -> u32 {
     for n in 0.. {
         *now += SECOND / 40;
-        let (probe, mut passed) = (target(n), 0);
+        let probe = target(n);
+        let mut passed = 0;
         match limits.start(&probe, &[requester(cluster)], &mut passed, *now) {
             Ok(_) => {}
             Err(delay) => {
@@ -169,7 +171,9 @@ fn unused_destinations_are_forgotten() {
 
 #[test]
 fn a_shared_probe_does_not_wait_behind_the_probes_of_services() {
-    let (mut limits, cluster, now) = (ProbeLimits::new(10_000), [Label::parse("a").unwrap()], Instant::now());
+    let mut limits = ProbeLimits::new(10_000);
+    let cluster = [Label::parse("a").unwrap()];
+    let now = Instant::now();
     let shared = tcp([192, 0, 2, 1], 80);
     let request = Probe { spec: Some(Arc::new(ProbeSpec::parse("http", &[]).unwrap())), ..shared };
     let delayed = (0..1_000).filter(|_| limits.start(&request, &cluster, &mut 0, now).is_err()).count();

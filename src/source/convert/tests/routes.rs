@@ -376,7 +376,9 @@ fn the_newest_entry_for_the_gateway_is_the_status_of_a_parent() {
         );
         format!("{{parentRef: {{name: main, {reference}}}, conditions: {conditions}}}")
     };
-    let (works, refused, unresolved) = (["True", "True"], ["False", "True"], ["True", "False"]);
+    let works = ["True", "True"];
+    let refused = ["False", "True"];
+    let unresolved = ["True", "False"];
     for (case, entries, expected) in [
         ("an added sectionName", vec![entry("sectionName: a", 1, 0, works)], works),
         ("an added port with a refusal", vec![entry("port: 80", 1, 0, refused)], refused),

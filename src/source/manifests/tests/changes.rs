@@ -62,7 +62,8 @@ fn write(directory: &TempDir, name: &str, documents: &[String]) {
 
 #[test]
 fn only_changed_objects_are_sent() {
-    let (directory, mut follower) = (directory(&[]), Follower::default());
+    let directory = directory(&[]);
+    let mut follower = Follower::default();
     let deployments = |count| vec!["apiVersion: apps/v1\nkind: Deployment\n".to_owned(); count];
     for (name, documents, expected) in [
         ("many.yaml", (0..20).map(|i| service(&format!("s{i}"), 1)).collect(), "list of 20"),
@@ -104,8 +105,10 @@ proptest! {
         edits in prop::collection::vec((0..4, prop::collection::vec(document(), 0..4), any::<bool>()), 1..20),
         objects_per_cluster in 2..16_u32,
     ) {
-        let (directory, limits) = (directory(&[]), Limits { objects_per_cluster, ..limits() });
-        let (mut partial, mut full) = (Follower::default(), Follower::default());
+        let directory = directory(&[]);
+        let limits = Limits { objects_per_cluster, ..limits() };
+        let mut partial = Follower::default();
+        let mut full = Follower::default();
         for (file, documents, is_noticed) in edits {
             write(&directory, &format!("{file}.yaml"), &documents);
             if is_noticed {

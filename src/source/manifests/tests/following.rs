@@ -40,7 +40,8 @@ impl RunningSource {
     fn start(directory: TempDir, path: &Path) -> RunningSource {
         let (sender, updates) = mpsc::channel(4);
         let status = Arc::new(SourceStatus::new(Instant::now()));
-        let (relist, stop) = (Arc::new(Notify::new()), CancellationToken::new());
+        let relist = Arc::new(Notify::new());
+        let stop = CancellationToken::new();
         let feed = Feed {
             cluster: SharedClusterId::new(ClusterId(3)),
             config: Arc::new(cluster()),
@@ -52,7 +53,9 @@ impl RunningSource {
             limits: Arc::new(limits()),
         };
         let task = tokio::spawn(run(path.to_owned(), feed, LastGoodObjects::default()));
-        let (services, slices, others) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
+        let services = BTreeMap::new();
+        let slices = BTreeSet::new();
+        let others = Vec::new();
         RunningSource { directory, updates, status, relist, stop, task, services, slices, others }
     }
 
@@ -225,7 +228,8 @@ async fn an_update_of_a_mounted_config_map_is_noticed() {
 #[tokio::test]
 async fn a_missing_directory_keeps_its_objects_and_is_followed_again() {
     let directory = directory(&[]);
-    let (here, there) = (directory.path().join("here"), directory.path().join("there"));
+    let here = directory.path().join("here");
+    let there = directory.path().join("there");
     fs::create_dir(&here).unwrap();
     fs::write(here.join("a.yaml"), service("a", 1)).unwrap();
     let mut source = RunningSource::start(directory, &here);

@@ -31,12 +31,14 @@ impl FastAnswer<'_> {
     /// there is none, or if the result may depend on the zone file or the view.
     pub fn find_wildcard<'t>(self, table: &'t PinnedTable<'_>) -> Option<ServiceEntry<'t>> {
         let FastAnswer { plain, zone, service, .. } = self;
-        let (name, apex) = (plain.name(), service.end());
+        let name = plain.name();
+        let apex = service.end();
         // Names such as `_443._https.NAME` and `_acme-challenge.NAME` have rules of their own.
         if !zone.has_hosts() || table.has_unsynced_clusters() || name.get(1) == Some(&b'_') {
             return None;
         }
-        let (mut start, mut wildcard) = (0, [0; MAX_NAME_LENGTH]);
+        let mut start = 0;
+        let mut wildcard = [0; MAX_NAME_LENGTH];
         wildcard[..2].copy_from_slice(b"\x01*");
         for _ in 0..MAX_MATCHED_LABELS {
             // The apex is a node of the zone file, so the search ends there.
@@ -98,7 +100,8 @@ impl FastAnswer<'_> {
             }
         };
         let space = available_space(plain, use_subnet, buffer).filter(|space| space.len() >= max_length)?;
-        let (mut ranked, mut loads) = ([RankedAddress::default(); MAX_UNIFORM_CANDIDATES], CandidateLoads::default());
+        let mut ranked = [RankedAddress::default(); MAX_UNIFORM_CANDIDATES];
+        let mut loads = CandidateLoads::default();
         let ranking = view.rank_uniform(&mut ranked, &mut loads, random);
         // All gateways have the same families, so there are more addresses than gateways only if one has several.
         let gateways = RankedGateways::new(ranking, ipv4.max(ipv6) > entry.len(), random);
@@ -107,7 +110,8 @@ impl FastAnswer<'_> {
             Records::Aaaa => write_addresses::<false>(&gateways, view.ttl, space, random),
             Records::Https(alpn) => write_https(&gateways, view.ttl, alpn, space, random),
         };
-        let (rcode, end) = (RcodeClass::NoError, plain.end() + length);
+        let rcode = RcodeClass::NoError;
+        let end = plain.end() + length;
         Some((finish(plain, use_subnet, rcode, [count, 0, 0], client_context.scope(), buffer, end), rcode))
     }
 }
@@ -120,7 +124,8 @@ fn write_addresses<const V4: bool>(
     out: &mut [u8],
     random: &mut Random,
 ) -> (usize, u16) {
-    let (count, size) = (gateways.record_count(V4), RR_HEADER + address_size(V4));
+    let count = gateways.record_count(V4);
+    let size = RR_HEADER + address_size(V4);
     let header = rr_header(QUESTION_POINTER, if V4 { rtype::A } else { rtype::AAAA }, ttl, address_size(V4) as u16);
     let targets = out[..count * size].chunks_exact_mut(size).map(|record| {
         record[..RR_HEADER].copy_from_slice(&header);
@@ -139,7 +144,8 @@ fn write_https(
     out: &mut [u8],
     random: &mut Random,
 ) -> (usize, u16) {
-    let (mut end, mut priority) = (0, 0_u8);
+    let mut end = 0;
+    let mut priority = 0_u8;
     for band in gateways.bands() {
         priority += 1;
         let record = &mut out[end..];

@@ -87,8 +87,8 @@ impl<'a, 't> AnswerBuilder<'a, 't> {
         start: usize,
     ) -> Result<(), SigningError> {
         let ZoneSearch { zone, query, qtype, .. } = search;
-        let (suffix, name) =
-            (|labels| Owner::suffix(query, owner, labels), Owner { name: query.name(), offset: owner });
+        let suffix = |labels| Owner::suffix(query, owner, labels);
+        let name = Owner { name: query.name(), offset: owner };
         let mut tie_breaker = TieBreaker { random: &mut *self.random, client: self.effective_address };
         let (buffers, _) = self.signing.as_mut().expect("the client asks for signatures");
         match proof {
@@ -131,7 +131,8 @@ impl<'a, 't> AnswerBuilder<'a, 't> {
                 signer.deny_name(next_closer, suffix(labels), zone.nxdomain_ttl())
             }
             Proof::Delegation { node, labels, mandatory_glue } => {
-                let (cut, start) = (suffix(labels), self.writer.position());
+                let cut = suffix(labels);
+                let start = self.writer.position();
                 if let Some(ds) = node.rrsets.find(rtype::DS, false) {
                     let fits = write_static(&node.rrsets, ds, &mut self.writer, Authority, cut.offset);
                     fits.then_some(()).ok_or(SigningError::NoSpace)?;

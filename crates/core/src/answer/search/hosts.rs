@@ -44,12 +44,14 @@ impl<'a> HostTree<'a, '_, '_> {
         // From the apex downwards, so that the work does not depend on the length of the question.
         let apex_labels = self.zone.label_count();
         let encloser = (apex_labels + 1..labels).take_while(|n| self.exact(*n).is_some()).last().unwrap_or(apex_labels);
-        let (mut buffer, below_apex) = ([0; MAX_NAME_LENGTH], self.query.part(encloser, apex_labels));
+        let mut buffer = [0; MAX_NAME_LENGTH];
+        let below_apex = self.query.part(encloser, apex_labels);
         // The question has at least one more label than the encloser, so the wildcard's name fits.
         let name = &mut buffer[..2 + below_apex.len()];
         name[..2].copy_from_slice(b"\x01*");
         name[2..].copy_from_slice(below_apex);
-        let (static_node, entry) = (self.zone.wildcard(self.query, encloser), self.entry(name));
+        let static_node = self.zone.wildcard(self.query, encloser);
+        let entry = self.entry(name);
         (static_node.is_some() || entry.is_some()).then_some(HostNode {
             static_node,
             entry,
@@ -67,8 +69,8 @@ impl<'a> HostTree<'a, '_, '_> {
 
     fn exact(self, labels: usize) -> Option<HostNode<'a>> {
         let HostTree { table, zone, client_context, query } = self;
-        let (static_node, entry) =
-            (zone.node(query.suffix(labels)), self.entry(query.part(labels, zone.label_count())));
+        let static_node = zone.node(query.suffix(labels));
+        let entry = self.entry(query.part(labels, zone.label_count()));
         let exists = static_node.is_some()
             || entry.is_some()
             || table.has_names_below(zone, query.suffix(labels), client_context);
@@ -96,7 +98,8 @@ impl<'a> ZoneSearch<'a, '_, '_> {
             StaticMatch::Exact(_) | StaticMatch::ClosestEncloser { .. } => {}
         }
         let tree = HostTree { table, zone, client_context, query };
-        let (labels, host_labels) = (query.label_count(), tree.host_labels());
+        let labels = query.label_count();
+        let host_labels = tree.host_labels();
         let may_be_unsynced =
             table.has_unsynced_clusters() && NameLabels::new(query.prefix(zone.label_count())).all(is_label);
         let found = tree.find(labels);

@@ -19,7 +19,9 @@ impl RrsetEncoder<'_, '_> {
     /// addresses to the additional section, unless the query reached the service through a CNAME, or they would need
     /// signatures.
     pub(super) fn write_srv(self, mut targets: Targets<'_>) -> bool {
-        let (view, apex, service_name) = (self.view, self.apex, self.view.entry.name());
+        let view = self.view;
+        let apex = self.apex;
+        let service_name = self.view.entry.name();
         // The targets only differ in the labels before `S.N.Z`.
         let base_size = SRV_HEADER + service_name.len() + apex.len();
         let size = move |name: &TargetName<'_>| match name.alias {
@@ -69,7 +71,8 @@ impl RrsetEncoder<'_, '_> {
                 return true;
             }
             for v4 in [true, false] {
-                let (size, rtype) = (address_size(v4), if v4 { rtype::A } else { rtype::AAAA });
+                let size = address_size(v4);
+                let rtype = if v4 { rtype::A } else { rtype::AAAA };
                 let span = addresses.family(v4);
                 let count = (span.count as usize).min(MAX_ADDITIONAL_ADDRESSES);
                 if count == 0 || candidate.has_better_family(v4) {

@@ -90,7 +90,8 @@ pub(in crate::answer) fn sort_hints(mut records: &mut [u8]) {
         let (target, _) = split_first_name(&record[RR_HEADER + 2..]).expect("the record has a target");
         let mut at = RR_HEADER + 2 + target.len();
         while at < record.len() {
-            let (key, length) = (read_u16(record, at), usize::from(read_u16(record, at + 2)));
+            let key = read_u16(record, at);
+            let length = usize::from(read_u16(record, at + 2));
             let value = &mut record[at + PARAMETER_HEADER..][..length];
             match key {
                 key::IPV4_HINT => value.as_chunks_mut().0.sort_unstable_by_key(|address| u32::from_be_bytes(*address)),
@@ -127,7 +128,8 @@ impl RrsetEncoder<'_, '_> {
             data.push(&parameter_header(key::PORT, 2));
             data.push(&binding.port.to_be_bytes());
         }
-        let (rtype, common_length) = (if is_https { rtype::HTTPS } else { rtype::SVCB }, data.length);
+        let rtype = if is_https { rtype::HTTPS } else { rtype::SVCB };
+        let common_length = data.length;
         for (priority, band) in (1..=MAX_RECORDS).zip(view.binding_bands(selection, scratch, random, affinity)) {
             data.octets[..2].copy_from_slice(&priority.to_be_bytes());
             data.length = common_length;

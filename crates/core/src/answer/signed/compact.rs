@@ -41,11 +41,13 @@ impl Responder {
     ) -> Option<ResponseAction> {
         let Responder { slots, random, signing: buffers, now, .. } = self;
         let slot = &slots[index];
-        let (plain, client, zone) = (&slot.plain, &slot.client, table.zone_at(slot.zone));
+        let plain = &slot.plain;
+        let client = &slot.client;
+        let zone = table.zone_at(slot.zone);
         let view = table.view(client.policy.view, &client.address, plain.subnet().is_some());
         let client_context = table.client_context(view, || slot.client_address());
-        let (limits, is_host) =
-            (ServiceView::of_compact(table, entry, zone, client_context).limits, entry.has_uniform_gateways());
+        let limits = ServiceView::of_compact(table, entry, zone, client_context).limits;
+        let is_host = entry.has_uniform_gateways();
         let addresses = if is_host { entry.gateway_address_counts().into_iter().max()? } else { entry.len() };
         // Only the full path has fixed subsets, and knows all types of a service.
         let is_cut =
@@ -53,7 +55,9 @@ impl Responder {
         if is_cut || !is_host && plain.qtype != rtype::A {
             return None;
         }
-        let (cookie, answer, context) = (slot.cookie(buffer), slot.fast_answer(zone), || client_context);
+        let cookie = slot.cookie(buffer);
+        let answer = slot.fast_answer(zone);
+        let context = || client_context;
         let (length, mut rcode) = match is_host {
             true => answer.answer_gateways(table, context, entry, buffer, random)?,
             false => answer.answer(table, context, Some(entry), buffer, random)?,
@@ -69,10 +73,8 @@ impl Responder {
         };
         let mut writer = MessageWriter::new(buffer, plain.end(), false, options);
         writer.resume(length);
-        let (keys, request) = (
-            zone.keys.as_deref().expect("the zone is signed"),
-            SignatureRequest { now: *now, is_tcp: false, per_second: table.signatures().1 },
-        );
+        let keys = zone.keys.as_deref().expect("the zone is signed");
+        let request = SignatureRequest { now: *now, is_tcp: false, per_second: table.signatures().1 };
         let mut signer = Signer { table, zone, keys, client_context, request, buffers, writer: &mut writer };
         if let Err(error) =
             if rcode == RcodeClass::NoData { signer.deny_type(plain, entry) } else { signer.sign_answer(plain) }
@@ -80,7 +82,8 @@ impl Responder {
             rcode = abandon(&mut writer, error, false);
         }
         let has_valid_cookie = cookie.is_some_and(|cookie| cookie.standing == CookieStanding::Valid);
-        let (view, truncated) = (view.into(), writer.is_truncated());
+        let view = view.into();
+        let truncated = writer.is_truncated();
         let outcome = AnswerOutcome { rcode, view, truncated, fails_open: false, has_valid_cookie, is_limited: false };
         Some(ResponseAction::Send { length: writer.finish() as u16, outcome })
     }
@@ -98,8 +101,10 @@ impl Signer<'_, '_, '_> {
 
     /// Signs the NODATA answer for a host name with uniform gateways.
     fn deny_type(&mut self, plain: &PlainQuery, entry: ServiceEntry<'_>) -> Result<(), SigningError> {
-        let (owner, ttl) = (Owner { name: plain.name(), offset: HEADER_LENGTH }, self.zone.nodata_ttl());
-        let ([ipv4, ipv6], types) = (entry.gateway_address_counts(), &mut self.buffers.types);
+        let owner = Owner { name: plain.name(), offset: HEADER_LENGTH };
+        let ttl = self.zone.nodata_ttl();
+        let [ipv4, ipv6] = entry.gateway_address_counts();
+        let types = &mut self.buffers.types;
         let https =
             entry.uniform_ports().bindings().any(|binding| RequestedBinding::Https(HTTPS_PORT.get()).matches(&binding));
         types.clear();

@@ -196,7 +196,8 @@ fn slow_lookups_of_one_cluster_do_not_delay_others() {
 fn clusters_share_the_lookups() {
     let mut hostnames = hostnames();
     let names = |prefix: &str| (0..100).map(|n| format!("{prefix}{n}.example")).collect::<Vec<_>>();
-    let (first, second) = (names("a"), names("b"));
+    let first = names("a");
+    let second = names("b");
     let list = |names: &[String]| names.iter().map(|name| name.as_str().into()).collect();
     let first = ClusterBackend { hostnames: list(&first), ..backend(&[]) };
     let second = ClusterBackend { hostnames: list(&second), ..other_backend(&[]) };

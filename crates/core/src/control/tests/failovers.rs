@@ -95,7 +95,8 @@ fn a_cluster_that_waits_recovers_when_the_traffic_returns() {
 
 #[test]
 fn flapping_and_reloads_are_recorded_but_not_the_first_list() {
-    let (mut control, mut actions) = (control_with_zone(Schema::Federation).0, Vec::new());
+    let mut control = control_with_zone(Schema::Federation).0;
+    let mut actions = Vec::new();
     for cluster in 0..2 {
         actions.extend(control.apply_all(cluster, slices(600, true)));
         actions.extend(control.apply_all(cluster, load_balancers(cluster as u8, 0..600)));
@@ -116,7 +117,8 @@ fn flapping_and_reloads_are_recorded_but_not_the_first_list() {
 
 #[test]
 fn the_serving_clusters_are_those_of_the_answers() {
-    let (mut all, mut random) = (start(4, true, 30), crate::random::Random::new(1));
+    let mut all = start(4, true, 30);
+    let mut random = crate::random::Random::new(1);
     let mut compared = 0;
     for step in 0..2_000 {
         all.change(&mut random);

@@ -174,7 +174,8 @@ fn a_resolver_without_a_location_gets_the_order_of_the_instance_that_it_asks() {
 fn locations_client_subnets_and_the_latency_file_keep_their_order() {
     let mut config = measuring::config(&MELBOURNE);
     config.location.latency.resolvers = true;
-    let (region, cidrs) = (Region("ap-southeast-4".into()), vec!["104.18.0.0/16".parse().unwrap()]);
+    let region = Region("ap-southeast-4".into());
+    let cidrs = vec!["104.18.0.0/16".parse().unwrap()];
     config.location.places.push(PlaceList::Inline { region, availability_zone: None, cidrs });
     let mut all = MeasuringFederation::new(&config, 1);
     all.run_probes(5, [Some(422.0), Some(151.0), Some(290.0)]);

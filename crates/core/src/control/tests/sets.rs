@@ -134,7 +134,9 @@ impl Gateways {
     }
 
     pub fn change(&mut self, random: &mut Random) {
-        let (cluster, number, on) = (random.below(2) as u16, random.below(4) as usize, random.below(2) == 0);
+        let cluster = random.below(2) as u16;
+        let number = random.below(4) as usize;
+        let on = random.below(2) == 0;
         let state = if on { ProbeState::Up } else { ProbeState::Rejected };
         let mut route = self.route(number);
         match random.below(17) {
@@ -173,9 +175,10 @@ impl Gateways {
 
     /// Gives the Gateway a stale condition or a Service of the type ClusterIP, or adds a listener that competes with it.
     fn change_gateway(&mut self, cluster: u16, number: usize, random: &mut Random) {
-        let (change, address) = (random.below(4), format!("104.{cluster}.0.{}", 1 + random.below(2)));
+        let change = random.below(4);
+        let address = format!("104.{cluster}.0.{}", 1 + random.below(2));
         let kind = if change == 3 { GatewayKind::ListenerSet } else { GatewayKind::Gateway };
-        let Object::Gateway(mut own) = gateway(kind, None, (change % 2 == 0).then_some(&*address)) else {
+        let Object::Gateway(mut own) = gateway(kind, None, change.is_multiple_of(2).then_some(&*address)) else {
             panic!("not a Gateway")
         };
         match change {
@@ -197,7 +200,9 @@ impl Gateways {
 
     /// Returns the candidates, the probes and the notes of a name.
     fn state(&self, number: usize) -> (Option<ServiceExplanation>, Vec<&Probe>, &[crate::model::Note]) {
-        let (key, mut query, client) = (name(number), Question::new(), Ipv4Addr::LOCALHOST.into());
+        let key = name(number);
+        let mut query = Question::new();
+        let client = Ipv4Addr::LOCALHOST.into();
         query.read_name(Name::parse(&key.to_string()).unwrap().as_wire(), 0).unwrap();
         let explanation = self.control.publisher.reader().with(|table| {
             let context = table.full_client_context(View::External, ClientAddress::new(&client, false));
@@ -210,7 +215,8 @@ impl Gateways {
 
 #[test]
 fn each_incident_of_a_gateway_reaches_all_names_in_one_turn() {
-    let (a, b) = ([104, 0, 0, 1], [104, 1, 0, 1]);
+    let a = [104, 0, 0, 1];
+    let b = [104, 1, 0, 1];
     for probe in [None, Some("https")] {
         let mut all = Gateways::new(5 * SERVICES_PER_TURN, true, probe, 0);
         assert_eq!(all.control.publisher.sets().count(), 1);
@@ -273,7 +279,9 @@ fn only_the_name_whose_rule_has_lost_its_pods_gives_way() {
 fn sharing_changes_no_answer_probe_or_note() {
     for seed in 0..8 {
         let start = |shares| Gateways::new(NAMES, shares, (seed % 2 == 0).then_some("https"), seed / 2 % 2 * 30);
-        let (mut shared, mut single, mut random) = (start(true), start(false), Random::new(seed));
+        let mut shared = start(true);
+        let mut single = start(false);
+        let mut random = Random::new(seed);
         assert_eq!(single.control.publisher.sets().count(), NAMES);
         for step in 0..60 {
             shared.change(&mut random.clone());

@@ -55,7 +55,8 @@ fn words(octets: &[u8]) -> impl Iterator<Item = u64> {
 impl CacheEntry {
     #[inline]
     fn read(&self, key: &[u8]) -> Option<Signature> {
-        let (state, mut octets) = (self.state.load(Acquire), [0; SIGNATURE_LENGTH]);
+        let state = self.state.load(Acquire);
+        let mut octets = [0; SIGNATURE_LENGTH];
         for (part, word) in octets.as_chunks_mut().0.iter_mut().zip(&self.signature) {
             *part = word.load(Relaxed).to_ne_bytes();
         }
@@ -150,7 +151,8 @@ mod tests {
 
     #[test]
     fn a_new_entry_replaces_only_one_other() {
-        let (cache, hash) = (SignatureCache::new(WAYS), |number: u8| u64::from(number) << 50);
+        let cache = SignatureCache::new(WAYS);
+        let hash = |number: u8| u64::from(number) << 50;
         for count in 1..50_u8 {
             cache.insert(hash(count), &[count], signature(count));
             let cached = (1..=count).filter(|number| cache.get(hash(*number), &[*number]).is_some()).count();

@@ -33,8 +33,8 @@ impl CanonicalRrset {
     /// ends with `signer`. The original TTL is at least `zone_ttl`, so that a shortened TTL needs no new signature.
     #[inline]
     pub fn read(&mut self, owner: &[u8], signer: &[u8], records: &[u8], zone_ttl: u32) -> u32 {
-        let (rtype, ttl) =
-            (read_u16(records, 2), u32::from(read_u16(records, 6)) << 16 | u32::from(read_u16(records, 8)));
+        let rtype = read_u16(records, 2);
+        let ttl = u32::from(read_u16(records, 6)) << 16 | u32::from(read_u16(records, 8));
         self.ranges.clear();
         let mut at = 0;
         while at < records.len() && read_u16(records, at + 2) == rtype {

@@ -92,13 +92,15 @@ impl Signatures {
         request: &SignatureRequest,
         classify: impl FnOnce(&[u8]) -> NameClass,
     ) -> Result<Signature, SigningError> {
-        let (mut buffer, whole) = ([0; MAX_KEY], rrset.cache_key(key));
+        let mut buffer = [0; MAX_KEY];
+        let whole = rrset.cache_key(key);
         // A signature covers only such a hash too, so it distinguishes sets as well as their octets do.
         let long = (whole.len() > MAX_KEY).then(|| digest(&SHA256, whole));
         let cache_key = long.as_ref().map_or(whole, AsRef::as_ref);
         let mut hasher = self.hasher.build_hasher();
         hasher.write(cache_key);
-        let (hash, now) = (hasher.finish(), request.now.as_secs() as u32);
+        let hash = hasher.finish();
+        let now = request.now.as_secs() as u32;
         // The subtraction wraps if the clock was set back, which makes the signature too old.
         let age = |signature: &Signature| now.wrapping_sub(signature.inception);
         let cached = self.caches[0].get(hash, cache_key).or_else(|| self.caches[1].get(hash, cache_key));
@@ -127,7 +129,8 @@ impl Signatures {
         request: &SignatureRequest,
         class: NameClass,
     ) -> Result<Signature, SigningError> {
-        let (now, cost) = (request.now.as_nanos() as u64, 1_000_000_000 / u64::from(request.per_second));
+        let now = request.now.as_nanos() as u64;
+        let cost = 1_000_000_000 / u64::from(request.per_second);
         let max_debt = MAX_DEBT[class as usize][usize::from(request.is_tcp)].as_nanos() as u64;
         let pay = |paid_at: u64| {
             // A debt above all limits means that the clock was set back.
@@ -146,7 +149,8 @@ impl Signatures {
 
     pub fn write_metrics(&self, scrape: &mut Scrape) {
         for (names, class) in [("stored", NameClass::Stored), ("invented", NameClass::Invented)] {
-            let (labels, Usage { created, refused, .. }) = (&[("names", names)], &*self.usage);
+            let labels = &[("names", names)];
+            let Usage { created, refused, .. } = &*self.usage;
             let help = "New DNSSEC signatures. Invented names do not exist, or match a wildcard.";
             scrape.counter("signpost_dnssec_signatures_total", help, labels, created[class as usize].load(Relaxed));
             let help = "DNSSEC signatures that were not made, because they exceed limits.signaturesPerSecond.";

@@ -23,7 +23,8 @@ impl Span<'_> {
     /// `\000`, or if the name is too long.
     pub fn push_owner(&self, out: &mut Vec<u8>) -> Option<()> {
         let (last, front) = self.label.split_last()?;
-        let (start, has_space) = (out.len(), has_space(self.label, self.parent));
+        let start = out.len();
+        let has_space = has_space(self.label, self.parent);
         match *last {
             // `web` follows `wea\255` closely.
             1.. if has_space => push_label(out, front, &[previous_octet(*last), 255]),
@@ -121,15 +122,20 @@ mod tests {
         fn no_span_contains_a_name_that_can_exist(label in label(), parent in parent(), others in vec((label(), label()), 20)) {
             let denied = child(&label, &parent);
             prop_assume!(denied.len() <= MAX_NAME_LENGTH);
-            let (span, mut owner, mut next) = (Span { label: &label, parent: &parent }, Vec::new(), Vec::new());
+            let span = Span { label: &label, parent: &parent };
+            let mut owner = Vec::new();
+            let mut next = Vec::new();
             if span.push_owner(&mut owner).and(push_next_sibling(&mut next, &span)).is_none() {
                 prop_assert!(is_reserved_label(&label) || denied.len() >= MAX_NAME_LENGTH - 1);
                 return Ok(());
             }
-            let (owner, next, denied) = (parsed(&[owner, parent.clone()].concat()), parsed(&next), parsed(&denied));
+            let owner = parsed(&[owner, parent.clone()].concat());
+            let next = parsed(&next);
+            let denied = parsed(&denied);
             prop_assert!(owner < denied && denied < next && parsed(&parent).zone_of(&owner));
             prop_assert!(!denied.zone_of(&next), "a name below the denied one would prove that it exists");
-            let (front, last) = (&label[..label.len() - 1], label[label.len() - 1]);
+            let front = &label[..label.len() - 1];
+            let last = label[label.len() - 1];
             let neighbours = [vec![], vec![last.wrapping_sub(1)], vec![last.wrapping_add(1)], vec![last.wrapping_sub(1), b'z'], vec![last, b'-']];
             let neighbours = neighbours.map(|end| ([front, &end].concat().to_ascii_lowercase(), b"z".to_vec()));
             for (sibling, below) in others.into_iter().chain(neighbours).filter(|(sibling, _)| (1..=MAX_LABEL).contains(&sibling.len())) {
@@ -144,7 +150,8 @@ mod tests {
 
         #[test]
         fn the_span_of_an_existing_name_is_empty(label in label(), parent in parent(), other in label()) {
-            let (name, mut next) = (child(&label, &parent), Vec::new());
+            let name = child(&label, &parent);
+            let mut next = Vec::new();
             prop_assume!(name.len() <= MAX_NAME_LENGTH && !is_reserved_label(&label));
             push_next_child(&mut next, &name).expect("a name follows");
             prop_assert!(parsed(&name) < parsed(&next));

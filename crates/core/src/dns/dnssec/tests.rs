@@ -18,7 +18,8 @@ const DAY: u32 = 86_400;
 
 /// Returns a server with a budget of 100 signatures per second, and its number of signatures. Its service has 40 addresses.
 fn signed_server() -> (TestServer, Arc<AtomicU32>) {
-    let (mut config, count) = (config(vec![cluster("a", "r"), cluster("b", "r")]), Arc::new(AtomicU32::new(0)));
+    let mut config = config(vec![cluster("a", "r"), cluster("b", "r")]);
+    let count = Arc::new(AtomicU32::new(0));
     let counter = Arc::clone(&count);
     let sign = move |_: &[u8]| Some([counter.fetch_add(1, Relaxed) as u8; SIGNATURE_LENGTH]);
     let keys = ZoneKeys { active: SigningKey::new(Algorithm::Ed25519, &[1; 32], Box::new(sign)), other: None, ttl: 60 };
@@ -118,7 +119,8 @@ fn no_random_name_gets_the_budget_of_stored_names() {
 #[test]
 fn records_that_cannot_be_signed_are_refused() {
     let check = |records: &str| {
-        let (text, apex) = (format!("{ZONE_FILE}{records}\n"), crate::dns::names::Name::parse("example.com").unwrap());
+        let text = format!("{ZONE_FILE}{records}\n");
+        let apex = crate::dns::names::Name::parse("example.com").unwrap();
         super::check_zone_data(&crate::dns::zonefile::parse(&text, &apex, "test.zone".as_ref()).unwrap())
     };
     assert_eq!(check("a MX 1 Mail"), Ok(()));

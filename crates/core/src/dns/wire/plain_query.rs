@@ -146,7 +146,9 @@ impl PlainQuery {
     ) -> Option<(NamePrefix, (Z, usize))> {
         self.copy_lowercase_half(message, HALF_NAME);
         // Offsets of the last two removed labels, and of the rest.
-        let (mut start, mut last, mut end) = (0, 0, 0);
+        let mut start = 0;
+        let mut last = 0;
+        let mut end = 0;
         for labels in 0..MAX_PREFIX_LABELS + 1 {
             let rest = self.name.get(end..)?;
             if let Some(found) = zone(rest, false) {
@@ -222,7 +224,8 @@ mod tests {
         let mut buffer = [b'.'; 2048];
         buffer[..message.len()].copy_from_slice(message);
         let found = plain.read(&buffer, message.len(), zone);
-        let (mut query, mut request) = (Question::new(), RequestHeader::default());
+        let mut query = Question::new();
+        let mut request = RequestHeader::default();
         let parsed = parse(message, &mut query, &mut request);
         let Some((prefix, zone)) = found else { return false };
         assert_eq!((parsed, request.format_error, request.opcode, query.qclass), (Ok(()), None, 0, class::IN));

@@ -352,7 +352,9 @@ fn read_options(rdata: &[u8], rdata_at: usize, edns: &mut Edns) -> Option<()> {
 /// Parses a client-subnet option of a query (RFC 7871 sections 6 and 7.1.2).
 fn read_subnet(value: &[u8]) -> Option<ClientSubnet> {
     let head = value.get(..SUBNET_HEADER_LENGTH)?;
-    let (family, source, scope) = (read_u16(head, 0), head[2], head[3]);
+    let family = read_u16(head, 0);
+    let source = head[2];
+    let scope = head[3];
     let widest = match family {
         0 => 0,
         1 => 32,

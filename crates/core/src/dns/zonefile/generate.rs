@@ -13,7 +13,8 @@ const MAX_WIDTH: usize = 63;
 pub(super) fn parse_range(text: &str) -> Option<StepBy<RangeInclusive<u32>>> {
     let (range, step) = text.split_once('/').unwrap_or((text, "1"));
     let (first, last) = range.split_once('-')?;
-    let (first, last) = (number(first)?, number::<u32>(last)?);
+    let first = number(first)?;
+    let last = number::<u32>(last)?;
     let step = number(step).filter(|step| *step > 0)?;
     (first <= last).then(|| (first..=last).step_by(step))
 }

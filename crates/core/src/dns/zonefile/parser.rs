@@ -171,7 +171,8 @@ impl<'a> ZoneParser<'a> {
         self.files.push(path);
         let text = text?;
         self.remaining_size -= text.len() as u64;
-        let (outer_origin, outer_owner) = (self.origin.clone(), self.owner.clone());
+        let outer_origin = self.origin.clone();
+        let outer_owner = self.owner.clone();
         if let Some(origin) = origin {
             self.origin = text::parse_name(origin, &self.origin).map_err(at)?;
         }
@@ -231,7 +232,8 @@ impl<'a> ZoneParser<'a> {
         if owner.is_at_or_below(zone) {
             return Ok(owner);
         }
-        let (origin, zone) = (self.origin.clone(), zone.clone());
+        let origin = self.origin.clone();
+        let zone = zone.clone();
         Err(match owner.is_at_or_below(&origin) && !zone.is_at_or_below(&origin) {
             true => ZoneFileFault::ForeignOrigin { owner, zone, origin },
             false => ZoneFileFault::OutsideZone { owner, zone },

@@ -201,7 +201,8 @@ fn to_canonical(format: RdataFormat, rdata: &[u8]) -> Result<Vec<u8>, String> {
     if rdata.is_empty() {
         return Err("it is empty".to_owned());
     }
-    let (mut out, mut rest) = (Vec::with_capacity(rdata.len()), rdata);
+    let mut out = Vec::with_capacity(rdata.len());
+    let mut rest = rdata;
     for &(field, label) in format {
         if field == RdataField::SvcParams {
             svcb::check(rest)?;

@@ -403,7 +403,8 @@ fn a_request_counts_once_it_has_worked_in_any_cluster() {
 fn the_probe_of_a_zone_counts_on_each_web_port_on_which_it_has_worked() {
     let mut monitor = TestMonitor::new(QuorumConfig::Local);
     let mut own = with_probe("https", backend(1, &[IP]));
-    let (web_ports, web_probe) = (own.web_ports(), own.probe.take());
+    let web_ports = own.web_ports();
+    let web_probe = own.probe.take();
     own.origin = Some(Box::new(HostOrigin { web_ports, web_probe, ..HostOrigin::default() }));
     monitor.set_service("web", &[own]);
     let (http, https) = (format!("{HTTP} port=80"), format!("{HTTP} port=443").replace("http", "https"));

@@ -139,7 +139,9 @@ fn too_many_waits_stand_for_the_whole_cluster_but_failures_do_not() {
 
 #[test]
 fn a_snapshot_keeps_failures_and_the_ends_of_waits() {
-    let (mut instances, primary, other) = (Instances::new(1), label("primary"), key("n", "other"));
+    let mut instances = Instances::new(1);
+    let primary = label("primary");
+    let other = key("n", "other");
     instances.fail_briefly(&[0]);
     instances.observe(&[0], &other, true);
     let saved = instances.trackers[0].save(&primary, at(instances.second), Timestamp::UNIX_EPOCH);

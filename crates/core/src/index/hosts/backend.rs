@@ -48,7 +48,8 @@ impl<'a> BackendBuilder<'a> {
         if route.key.kind == RouteKind::Ingress {
             return vec![Path::of_ingress(route, self.host, self.objects)];
         }
-        let (mut attachments, mut without_listener) = (Vec::new(), None);
+        let mut attachments = Vec::new();
+        let mut without_listener = None;
         for parent in &route.parents {
             let Some(owner) = self.find_gateway(route, &parent.gateway) else { continue };
             let Some(gateway) = owner.parent.as_ref().map_or(Some(owner), |key| self.find_gateway(route, key)) else {

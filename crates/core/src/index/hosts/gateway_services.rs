@@ -188,7 +188,8 @@ pub(in crate::index) fn is_address_in_use(key: &StoredKey, objects: &ClusterObje
 
 /// Returns notes on the Gateways that their controllers refuse, and on those whose Services were not found.
 pub(in crate::index) fn gateway_notes(objects: &ClusterObjects) -> Vec<Reason> {
-    let (mut notes, mut without_service) = (Vec::new(), Vec::new());
+    let mut notes = Vec::new();
+    let mut without_service = Vec::new();
     for gateway in paced(objects.hosts().gateways_with_routes()) {
         let is_programmed = gateway.programmed == Condition::True
             || gateway.listeners.iter().any(|own| own.programmed == Condition::True);

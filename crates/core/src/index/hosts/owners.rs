@@ -138,7 +138,8 @@ impl HostRules {
                 }
                 None => Some(Reason::OutsideZones),
                 Some(zone) => claim.remove_excluded(host, zone).or_else(|| {
-                    let (cluster, namespace) = (&self.clusters[claim.cluster.index()].name, &claim.route.key.namespace);
+                    let cluster = &self.clusters[claim.cluster.index()].name;
+                    let namespace = &claim.route.key.namespace;
                     check_claim(&zone.claims, &zone.name, &name, Claimant { cluster, namespace }).err()
                 }),
             };
@@ -158,7 +159,8 @@ impl HostRules {
         if let Some((cluster, owner)) = claims.first().map(|claim| (claim.cluster, claim.route.key.clone())) {
             let foreign = claims.extract_if(.., |claim| claim.route.key.namespace != owner.namespace);
             notes.extend(foreign.filter(|claim| counts(claim.has_backends)).map(|claim| {
-                let (cluster, owner) = (self.clusters[cluster.index()].name.clone(), owner.to_string());
+                let cluster = self.clusters[cluster.index()].name.clone();
+                let owner = owner.to_string();
                 claim.note(Reason::ClaimConflict { cluster, owner })
             }));
         }
@@ -247,7 +249,8 @@ impl Claim<'_> {
             }
             None | Some(_) => None,
         };
-        let (gateways, mut reason) = (&objects.hosts().gateways.by_key, None);
+        let gateways = &objects.hosts().gateways.by_key;
+        let mut reason = None;
         route.parents.retain(|parent| {
             let Some(direct) = gateways.get(&parent.gateway) else { return true };
             let own = exclusion(direct).or_else(|| exclusion(gateways.get(direct.parent.as_ref()?)?));

@@ -115,7 +115,8 @@ impl<'a> Path<'a> {
         let status = gateway.map_or(&route.addresses, |gateway| &gateway.addresses);
         let mut targets =
             has_own_target.then_some(&route.annotations).into_iter().chain(gateway.map(|gateway| &gateway.annotations));
-        let (rule, mut profile) = (rule_for(route, host), NameProfile::default());
+        let rule = rule_for(route, host);
+        let mut profile = NameProfile::default();
         profile.add((gateway.map(|own| &own.key), route.key.kind, &route.addresses, &route.ports));
         profile.add((&route.annotations, rule.has_backends(), rule.has_unknown_backend, rule.tls));
         Path {
@@ -176,7 +177,8 @@ impl<'a> Path<'a> {
         // The fault of the listener that gets the requests explains most, so it comes first.
         all.sort_by_key(|(_, rival)| rival.is_some());
         for (listener, fault) in all.iter_mut().filter(|(own, _)| matches!(own.programmed, Condition::False(_))) {
-            let (gateway, condition) = (attachment.owner.key.clone(), listener.programmed.clone());
+            let gateway = attachment.owner.key.clone();
+            let condition = listener.programmed.clone();
             fault.get_or_insert(Reason::ListenerNotProgrammed {
                 gateway,
                 listener: listener.name.to_string(),
@@ -196,7 +198,8 @@ impl<'a> Path<'a> {
 
     /// Finds the gateway's Services, and whether its load balancer is internal.
     fn find_services(&mut self, objects: &'a ClusterObjects) {
-        let (search, status) = (ServiceSearch { objects, gateway: self.gateway, ports: &self.ports }, self.status());
+        let search = ServiceSearch { objects, gateway: self.gateway, ports: &self.ports };
+        let status = self.status();
         self.services = search.find(self.addresses, status);
         let declared = self.addresses.is_internal.or(self.gateway.and_then(|own| own.annotations.target.is_internal));
         let repeats_status =
@@ -242,7 +245,8 @@ impl<'a> Path<'a> {
             matches!(&parent.resolved_refs, Condition::False(reason) if !self.blames_idle_backend(reason, objects));
         self.profile.add((self.is_accepted, is_unresolved));
         if !self.is_accepted {
-            let (gateway, condition) = (parent.gateway.clone(), parent.accepted.clone());
+            let gateway = parent.gateway.clone();
+            let condition = parent.accepted.clone();
             self.count_against(Grade::Doubtful, Reason::NotAccepted { route: route(), gateway, condition });
         } else if is_unresolved {
             let condition = parent.resolved_refs.clone();
@@ -365,11 +369,13 @@ pub(super) fn backend_fault(route: &Route, rule: &RouteRule, objects: &ClusterOb
             (PortState::Ready | PortState::Unknown, _) => return None,
             // Some controllers, such as ingress-nginx, also accept the number of the target port.
             (PortState::MissingPort, Some(port)) => {
-                let (route, service) = (route.key.to_string(), service.clone());
+                let route = route.key.to_string();
+                let service = service.clone();
                 of_port = Some((Grade::Doubtful, Reason::MissingPort { route, service, port }));
             }
             (PortState::UnreadyPort, Some(port)) if of_port.is_none() => {
-                let (route, service) = (route.key.to_string(), service.clone());
+                let route = route.key.to_string();
+                let service = service.clone();
                 of_port = Some((Grade::WithoutEndpoints, Reason::UnreadyPort { route, service, port }));
             }
             (PortState::MissingPort | PortState::UnreadyPort | PortState::Unready | PortState::MissingService, _) => {}

@@ -23,8 +23,11 @@ pub(super) fn divide_requests(host: &HostName, paths: &mut [Path<'_>], objects: 
     let mut winners = BTreeMap::new();
     for at in order {
         let path = &paths[at];
-        let (mut rivals, mut has_requests, mut low_percent) = (Vec::new(), false, None);
-        let (mut served, mut failing) = (Vec::new(), Vec::new());
+        let mut rivals = Vec::new();
+        let mut has_requests = false;
+        let mut low_percent = None;
+        let mut served = Vec::new();
+        let mut failing = Vec::new();
         for (number, branch) in branches(path.rule).iter().enumerate() {
             // On each port, only one listener has the name.
             let ports = path.ports.iter().map(|(port, _)| *port).filter(|port| path.serves(*port));
@@ -72,7 +75,8 @@ fn ready_percent(rule: &RouteRule, branch: &RouteBranch, objects: &ClusterObject
     let may_work = |RouteBackend { service, port }: &RouteBackend| {
         matches!(objects.port_state(service, port.as_ref()), PortState::Ready | PortState::Unknown)
     };
-    let (mut ready, mut total) = (0, 0);
+    let mut ready = 0;
+    let mut total = 0;
     for &(backend, weight) in &branch.weights {
         total += u64::from(weight);
         if backend.and_then(|at| rule.backends.get(at)).is_none_or(may_work) {

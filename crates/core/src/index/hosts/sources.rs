@@ -20,7 +20,8 @@ impl AnnotationSources {
     /// Collects the routes of `host` with their parents, their backend Services and the Services of their gateways.
     pub(in crate::index) fn of_host(host: &HostName, rules: &HostRules, cluster: ClusterRef<'_>) -> AnnotationSources {
         let routes: Vec<Route> = cluster.1.hosts().routes_of(host).collect();
-        let (mut sources, mut builder) = (AnnotationSources::default(), rules.builder(host, cluster));
+        let mut sources = AnnotationSources::default();
+        let mut builder = rules.builder(host, cluster);
         for route in &routes {
             sources.objects.insert((route.key.kind.into(), ObjectKey::new(&route.key.namespace, &route.key.name)));
             let paths = builder.paths(route);
@@ -43,7 +44,8 @@ impl AnnotationSources {
         };
         let route = || path.route.key.to_string();
         if let Some(gateway) = path.gateway {
-            let (of_route, of_gateway) = (&path.route.annotations.target, &gateway.annotations.target);
+            let of_route = &path.route.annotations.target;
+            let of_gateway = &gateway.annotations.target;
             if is_unused(&of_route.ips, &of_route.hostnames) {
                 report(route(), Reason::AddressOfPrivateGateway(gateway.key.clone()));
             } else if is_unused(&of_gateway.ips, &of_gateway.hostnames) {

@@ -85,7 +85,8 @@ fn packed_keys_sort_like_service_keys() {
     let longest = format!("{0}/{0}", "x".repeat(63));
     let keys: Vec<ServiceKey> =
         keys.into_iter().chain([&*longest]).chain(others.iter().map(String::as_str)).map(key).collect();
-    let (service, arena) = (service("a"), &Bump::new());
+    let service = service("a");
+    let arena = &Bump::new();
     let entry = |key: &ServiceKey| {
         let decoded = StoredEntry { service: Some(StoredService::new(&service, arena)), ..StoredEntry::default() };
         PackedEntry::new(&EntryKey::new(key), &decoded, arena).unwrap()

@@ -71,7 +71,8 @@ pub fn gateway(kind: GatewayKind, listener_host: Option<&str>, address: Option<&
 /// Returns an accepted HTTPRoute that leads to the Service `ns/web`.
 pub fn route(name: &str, created_at: u64, hosts: &[&str], parent: GatewayKind) -> Route {
     let ServiceKey { namespace, name } = key(name);
-    let (accepted, resolved_refs) = (Condition::True, Condition::True);
+    let accepted = Condition::True;
+    let resolved_refs = Condition::True;
     Route {
         key: RouteKey { kind: RouteKind::Http, namespace, name: name.as_str().into() },
         created_at,

@@ -126,7 +126,8 @@ pub(super) fn object_key(name: &str) -> ObjectKey {
 /// only advances the time.
 fn update(text: &str) -> Option<Update> {
     let list = |kind: ObjectKind, text: &str| {
-        let (mut objects, mut keep) = (vec![], vec![]);
+        let mut objects = vec![];
+        let mut keep = vec![];
         for item in text.split(';').map(str::trim).filter(|item| !item.is_empty()) {
             match (item.strip_prefix("keep "), kind) {
                 (Some(kept), _) => keep.push(object_key(kept)),

@@ -121,7 +121,8 @@ fn all_services(index: &Index) -> BTreeMap<FederatedKey, FederatedService> {
     let all = (0..NAMES).map(|name| federated_key(&format!("s{name}")));
     let found: BTreeMap<_, _> = all.filter_map(|key| Some((key.clone(), index.service(&key)?))).collect();
     assert!(index.keys().iter().eq(found.keys()), "keys() and service() agree");
-    let (services, mut all) = (index.all_services(), Vec::new());
+    let services = index.all_services();
+    let mut all = Vec::new();
     assert_eq!(services.count(), found.len());
     services.for_each(|service| all.push(service.clone()));
     assert!(all.iter().eq(found.values()), "all_services() and service() agree");
@@ -161,7 +162,8 @@ fn policies() -> Vec<SlicePolicy> {
 fn check_restored_copy(index: &Index) -> Result<(), TestCaseError> {
     let mut restored = Index::new(policies());
     for id in (0..CLUSTERS).map(ClusterId).filter(|id| index.is_synced(*id)) {
-        let (mut objects, mut all_overdue) = (vec![], vec![]);
+        let mut objects = vec![];
+        let mut all_overdue = vec![];
         for key in index.stored_keys(id) {
             let ServiceObjects { service, slices_overdue, slices } = index.service_objects(id, &key).unwrap();
             objects.extend(service.map(Object::Service));

@@ -151,7 +151,8 @@ fn tables_of_all_sizes_return_the_longest_match() {
         let mut list: Vec<(IpNet, u16)> = Vec::new();
         for n in 0..count {
             let value = draw(5) as u16;
-            let (near, far) = (u128::from(draw(1 << 16)), u128::from(draw(1 << 32)));
+            let near = u128::from(draw(1 << 16));
+            let far = u128::from(draw(1 << 32));
             let (top, length) = match n % kinds {
                 0 => (far, 22 + draw(3)),
                 1 => (0x0a00_0000 | near, 22 + draw(11)),
@@ -251,7 +252,8 @@ proptest! {
             }
             if let Some(wider) = block.supernet() {
                 let ends = list.iter().flat_map(|(net, _)| {
-                    let (first, last) = (net.network(), net.broadcast());
+                    let first = net.network();
+                    let last = net.broadcast();
                     [Some(first), Some(last), next(last)].into_iter().flatten()
                 });
                 let ends = ends.chain(near).chain([wider.network(), wider.broadcast()]);

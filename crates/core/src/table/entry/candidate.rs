@@ -92,7 +92,8 @@ impl Place {
     pub const OCTETS: usize = 5;
 
     pub(super) fn to_octets(self) -> [u8; Place::OCTETS] {
-        let ([a, b], [c, d]) = (self.weight.to_le_bytes(), self.group.to_le_bytes());
+        let [a, b] = self.weight.to_le_bytes();
+        let [c, d] = self.group.to_le_bytes();
         [a, b, c, d, self.flags]
     }
 }

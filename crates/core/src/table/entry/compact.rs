@@ -49,7 +49,8 @@ impl ServiceEntry<'_> {
 
     /// Appends an entry of the compact layout that has only `members`, which must be uniform.
     fn append_compact(self, members: impl Iterator<Item = CandidateEntry> + Clone, compact: &mut Vec<u8>) {
-        let (members, start) = (|| members.clone(), compact.len());
+        let members = || members.clone();
+        let start = compact.len();
         let first = members().find(works).or_else(|| members().next()).expect("the group has a member");
         compact.extend_from_slice(&self.0[..name_end(self.0)]);
         compact[start + 1] = UNIFORM_SERVICE;
@@ -170,7 +171,8 @@ fn has_failures(mut members: impl Iterator<Item = CandidateEntry> + Clone) -> bo
 /// Appends readiness and load shedding of each cluster to a compact entry, unless all are ready and shed no load. Returns
 /// the flags for the entry's `kind`.
 fn append_compact_states(octets: &mut Vec<u8>, states: impl Iterator<Item = u16>) -> u8 {
-    let (at, mut any) = (octets.len(), 0);
+    let at = octets.len();
+    let mut any = 0;
     for state in states {
         octets.extend_from_slice(&state.to_le_bytes());
         any |= state;

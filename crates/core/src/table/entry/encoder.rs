@@ -183,7 +183,8 @@ impl Encoder {
     }
 
     fn append_pods(&mut self, parts: &CandidateParts<'_>, host_ports: &[u32]) {
-        let (hosts, all) = (parts.hosts, parts.pod_addresses);
+        let hosts = parts.hosts;
+        let all = parts.pod_addresses;
         let v4 = all.iter().filter(|a| a.is_ipv4()).count();
         for count in [v4, all.len() - v4, hosts.len()] {
             self.octets.extend_from_slice(&(count as u32).to_le_bytes());

@@ -20,7 +20,9 @@ impl GatewaySpans {
     /// Returns the IPv4 (`v4`) or IPv6 addresses. The offset counts from the start of the port list.
     #[inline(always)]
     pub fn family(self, v4: bool) -> AddressSpan {
-        let (offset, ipv4, ipv6) = (self.0 & 0xFFFF, self.0 >> 16 & 0xFF, self.0 >> 24);
+        let offset = self.0 & 0xFFFF;
+        let ipv4 = self.0 >> 16 & 0xFF;
+        let ipv6 = self.0 >> 24;
         if v4 { AddressSpan { offset, count: ipv4 } } else { AddressSpan { offset: offset + 4 * ipv4, count: ipv6 } }
     }
 }

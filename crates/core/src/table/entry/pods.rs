@@ -19,7 +19,8 @@ pub(crate) struct Host<'a> {
 
 impl<'a> PodList<'a> {
     pub fn addresses(self) -> AddressSpans {
-        let (v4, v6) = (u32_at(self.octets, self.offset), u32_at(self.octets, self.offset + 4));
+        let v4 = u32_at(self.octets, self.offset);
+        let v6 = u32_at(self.octets, self.offset + 4);
         let at = self.offset as u32 + 12;
         AddressSpans { v4: AddressSpan { offset: at, count: v4 }, v6: AddressSpan { offset: at + 4 * v4, count: v6 } }
     }
@@ -40,7 +41,8 @@ impl<'a> PodList<'a> {
     pub fn host(self, label: &[u8]) -> Option<Host<'a>> {
         let (at, count) = self.hosts_at();
         let host = |n: usize| Host { octets: self.octets, offset: offset_at(self.octets, at + 4 * n) };
-        let (mut low, mut high) = (0, count);
+        let mut low = 0;
+        let mut high = count;
         while low < high {
             let middle = low.midpoint(high);
             match host(middle).label().cmp(label) {

@@ -34,7 +34,8 @@ impl PortComparison {
         order.sort_unstable_by(|&a, &b| port(a).cmp(port(b)).then(a.cmp(&b)));
         let mut has_distinct_names = true;
         for pair in order.windows(2) {
-            let (before, after) = (port(pair[0]), port(pair[1]));
+            let before = port(pair[0]);
+            let after = port(pair[1]);
             if before.name == after.name && before.protocol == after.protocol {
                 has_distinct_names = false;
                 flags[usize::from(pair[1])] |= if before.number == after.number { REPEATED_PORT } else { 0 };
@@ -66,7 +67,9 @@ mod tests {
     fn repeated_ports_and_numbers_have_flags() {
         use Protocol::{Tcp, Udp};
         const BOTH: u8 = REPEATED_PORT | REPEATED_NUMBER;
-        let (web, dns, unnamed) = (port("web", Tcp, 80), port("dns", Udp, 53), port("", Tcp, 80));
+        let web = port("web", Tcp, 80);
+        let dns = port("dns", Udp, 53);
+        let unnamed = port("", Tcp, 80);
         let cases: [(&[&Port], &[u8], bool); 8] = [
             (&[], &[], true),
             (&[&web], &[0], true),
@@ -107,7 +110,8 @@ mod tests {
             reads.get()
         };
         // Sorting 16 times as many ports takes about 25 times as many steps, comparing all pairs 256 times.
-        let (few, many) = (reads(1_000), reads(16_000));
+        let few = reads(1_000);
+        let many = reads(16_000);
         assert!(many < 50 * few, "{few} and {many} reads");
     }
 }

@@ -139,7 +139,8 @@ fn visible_backend<'a>(
     };
     addresses.sort();
     addresses.dedup();
-    let (ready, ports) = (backend.ready || !pods.is_empty(), Vec::new());
+    let ready = backend.ready || !pods.is_empty();
+    let ports = Vec::new();
     let weight = backend_weight(backend, there);
     Some(VisibleBackend { cluster: there.name.as_str(), distance, ready, weight, addresses, ports, pods })
 }
@@ -269,7 +270,8 @@ fn srv_records(
     let mut set = BTreeMap::new();
     for s in list {
         let record = |host: &str, port: &Port| {
-            let (priority, weight) = (10 * bands[&s.distance], srv_weight(s.weight.max(1).into(), &weights));
+            let priority = 10 * bands[&s.distance];
+            let weight = srv_weight(s.weight.max(1).into(), &weights);
             format!("{priority} {weight} {} {host}{}.{name}.{ZONE}.", port.number, s.cluster)
         };
         if s.pods.is_empty() {

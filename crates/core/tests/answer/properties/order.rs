@@ -64,7 +64,9 @@ fn equal_candidates_are_ordered_uniformly_at_random() {
         answer[query.len()..].chunks_exact(16).map(|record| record[15]).collect()
     };
     let mut orders: BTreeMap<Vec<u8>, u32> = BTreeMap::new();
-    let (mut first, mut last, mut within) = ([0u32; 12], [0u32; 12], [0u32; 12]);
+    let mut first = [0u32; 12];
+    let mut last = [0u32; 12];
+    let mut within = [0u32; 12];
     for _ in 0..DRAWS {
         *orders.entry(draw("three")).or_default() += 1;
         let list = draw("twelve");

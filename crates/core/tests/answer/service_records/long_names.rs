@@ -5,7 +5,8 @@ use super::*;
 #[test]
 fn names_that_would_exceed_the_length_limits_are_omitted() {
     // With its underscore, a port name of 63 octets is too long for a label.
-    let (long, fits) = ("p".repeat(63), "q".repeat(62));
+    let long = "p".repeat(63);
+    let fits = "q".repeat(62);
     let mut server = small_server("");
     let backend = ClusterBackend {
         ports: vec![port(&long, 1), port(&fits, 2), port("", 3)],

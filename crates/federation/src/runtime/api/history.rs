@@ -104,7 +104,8 @@ fn revision_kind(workload: Kind) -> Option<Kind> {
 
 /// Returns the object for the current pod template of `workload`, without its number.
 fn revision(kind: Kind, key: &ObjectRef, workload: &Value) -> Value {
-    let (uid, spec) = (text(&workload["metadata"]["uid"]), &workload["spec"]);
+    let uid = text(&workload["metadata"]["uid"]);
+    let spec = &workload["spec"];
     // A new workload with the same name must not meet the history of its predecessor.
     let hash = format!("{:.6}{uid:.4}", Template::new(key.kind, workload).pod_hash());
     let mut template = spec["template"].clone();

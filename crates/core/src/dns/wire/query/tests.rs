@@ -7,8 +7,10 @@ use crate::dns::wire::{QueryCookie, ServerCookieForm};
 
 /// Checks that `read_common_opt` either rejects a message or reads it like `read_records`.
 fn assert_common_opt_agrees(message: &[u8], end: usize) {
-    let (mut usual, mut long) = (None, None);
-    let (is_usual, read) = (read_common_opt(message, end, &mut usual), read_records(message, end, &mut long));
+    let mut usual = None;
+    let mut long = None;
+    let is_usual = read_common_opt(message, end, &mut usual);
+    let read = read_records(message, end, &mut long);
     assert!(!is_usual || read.is_some() && usual == long, "{message:?}");
 }
 
@@ -96,7 +98,8 @@ fn names_of_every_length_are_read() {
                 break;
             }
             for behind in [0, 3, 70] {
-                let (mut q, mut m) = (Question::new(), question(&name));
+                let mut q = Question::new();
+                let mut m = question(&name);
                 m.resize(m.len() + behind, b'Z');
                 assert_eq!(parse(&m, &mut q).unwrap().format_error, None, "{name:?}");
                 assert_eq!(q.name(), name.to_ascii_lowercase(), "{name:?}");
@@ -184,10 +187,8 @@ fn cookies_are_read_from_their_position() {
     };
     let option = |length: u8| [&[0, 10, 0, length][..], &(1..=length).collect::<Vec<_>>()].concat();
     let octets = |count: u8| std::array::from_fn(|n| if n < usize::from(count) { n as u8 + 1 } else { 0 });
-    let (short, long) = (
-        QueryCookie { octets: octets(8), server: ServerCookieForm::Missing },
-        QueryCookie { octets: octets(24), server: ServerCookieForm::Interoperable },
-    );
+    let short = QueryCookie { octets: octets(8), server: ServerCookieForm::Missing };
+    let long = QueryCookie { octets: octets(24), server: ServerCookieForm::Interoperable };
     assert_eq!(cookie(&[]), None);
     assert_eq!(cookie(&option(8)), Some(short));
     assert_eq!(cookie(&option(24)), Some(long));
