@@ -103,13 +103,17 @@ fn large_layout(size: usize) -> Layout {
     Layout::from_size_align(size, SIZE_STEP).expect("an entry is far below isize::MAX")
 }
 
+/// Returns an empty list of freed blocks for each size class.
+fn empty_lists() -> [AtomicPtr<FreeBlock>; SIZE_CLASSES] {
+    array::from_fn(|_| AtomicPtr::new(ptr::null_mut()))
+}
+
 /// Creates an arena without chunks, and its allocator.
 pub(super) fn new() -> (Arc<Arena>, BlockAllocator) {
-    let none = || array::from_fn(|_| AtomicPtr::new(ptr::null_mut()));
-    let arena = Arc::new(Arena { returned: none(), chunks: AtomicPtr::new(ptr::null_mut()) });
+    let arena = Arc::new(Arena { returned: empty_lists(), chunks: AtomicPtr::new(ptr::null_mut()) });
     let allocator = BlockAllocator {
         arena: Arc::clone(&arena),
-        recycled: none(),
+        recycled: empty_lists(),
         unused: AtomicPtr::new(ptr::null_mut()),
         unused_bytes: 0,
     };

@@ -14,7 +14,7 @@ pub struct Census {
     /// Combinations as the entries have them, without the states of whole clusters.
     counts: BTreeMap<Standings, usize>,
     clusters: Vec<WholeCluster>,
-    /// Changes that nobody has taken yet; `None`: they are not recorded.
+    /// Changes since the last call of `Publisher::take_serving_changes`; `None`: they are not recorded.
     pub(super) changes: Option<Vec<ServingChange>>,
     /// Buffers for the old and the new entry of a name.
     buffers: [Standings; 2],
@@ -105,27 +105,37 @@ impl Census {
         if old == new || names == 0 {
             return;
         }
+
         match counts.get_mut(old) {
             Some(count) if *count > names => *count -= names,
-            Some(_) | None => drop(counts.remove(old)),
+            Some(_) | None => {
+                counts.remove(old);
+            }
         }
-        match counts.get_mut(new) {
-            Some(count) => *count += names,
-            None => counts.extend((!new.0.is_empty()).then(|| (new.clone(), names))),
+        if let Some(count) = counts.get_mut(new) {
+            *count += names;
+        } else if !new.0.is_empty() {
+            counts.insert(new.clone(), names);
         }
+
         let Some(changes) = changes else { return };
         old.apply(clusters);
         new.apply(clusters);
-        let found = old.changes_to(new, names).filter(|change| clusters[change.cluster.index()].is_synced);
-        changes.extend(found.map(|change| ServingChange { key: key(), ..change }));
+        for change in old.changes_to(new, names) {
+            if clusters[change.cluster.index()].is_synced {
+                changes.push(ServingChange { key: key(), ..change });
+            }
+        }
     }
 
     /// Changes the state of a whole cluster.
     pub(super) fn update_cluster(&mut self, cluster: ClusterId, update: impl FnOnce(&mut WholeCluster)) {
         let before = self.clusters.clone();
         update(&mut self.clusters[cluster.index()]);
-        let is_reported = before[cluster.index()].is_synced && before != self.clusters;
-        let Some(changes) = self.changes.as_mut().filter(|_| is_reported) else { return };
+        if !before[cluster.index()].is_synced || before == self.clusters {
+            return;
+        }
+        let Some(changes) = &mut self.changes else { return };
         for (standings, names) in &self.counts {
             changes.extend(standings.within(&before).changes_to(&standings.within(&self.clusters), *names));
         }
@@ -136,42 +146,46 @@ impl Standings {
     /// Returns the state of the name, or `None` if no cluster has it.
     pub fn state(&self) -> Option<NameState> {
         let (best, group) = self.active()?;
-        let has_moved = self.0.iter().any(|own| own.group <= group && own.fitness > best);
-        Some(match best.can_serve() {
-            false => NameState::Down,
-            true if has_moved => NameState::FailedOver,
-            true => NameState::Serving,
-        })
+        if !best.can_serve() {
+            return Some(NameState::Down);
+        }
+        let has_moved = self.0.iter().any(|standing| standing.group <= group && standing.fitness > best);
+        Some(if has_moved { NameState::FailedOver } else { NameState::Serving })
     }
 
     /// Reports whether only one of several clusters could serve the name.
     pub fn is_on_last_cluster(&self) -> bool {
-        self.0.len() > 1 && self.0.iter().filter(|own| own.fitness.can_serve()).count() == 1
+        self.0.len() > 1 && self.0.iter().filter(|standing| standing.fitness.can_serve()).count() == 1
     }
 
     /// Reports whether a cluster gets traffic and can serve it.
     pub fn is_served_by(&self, cluster: ClusterId) -> bool {
-        self.get(cluster).is_some_and(|own| own.fitness.can_serve() && self.active() == Some((own.fitness, own.group)))
+        let Some(standing) = self.get(cluster) else { return false };
+        standing.fitness.can_serve() && self.active() == Some((standing.fitness, standing.group))
     }
 
     pub fn fitness(&self, cluster: ClusterId) -> Fitness {
-        self.get(cluster).map_or(Fitness::Absent, |own| own.fitness)
+        self.get(cluster).map_or(Fitness::Absent, |standing| standing.fitness)
     }
 
     fn get(&self, cluster: ClusterId) -> Option<&Standing> {
-        self.0.binary_search_by_key(&cluster, |own| own.cluster).ok().map(|index| &self.0[index])
+        self.0.binary_search_by_key(&cluster, |standing| standing.cluster).ok().map(|index| &self.0[index])
     }
 
     /// Returns the state and the group of the clusters that get the traffic.
     fn active(&self) -> Option<(Fitness, u16)> {
-        self.0.iter().map(|own| (own.fitness, own.group)).min()
+        self.0.iter().map(|standing| (standing.fitness, standing.group)).min()
     }
 
-    /// Returns the changes without their key. A cluster that takes over from a failed one is no change of its own.
+    fn fitness_by_cluster(&self) -> impl Iterator<Item = (ClusterId, Fitness)> {
+        self.0.iter().map(|standing| (standing.cluster, standing.fitness))
+    }
+
+    /// Returns the changes without their key. A cluster that takes over from a failed one is no change of its standing.
     fn changes_to<'a>(&'a self, new: &'a Standings, names: usize) -> impl Iterator<Item = ServingChange> {
-        let added = new.0.iter().filter(|own| self.get(own.cluster).is_none());
-        let states = |own: &Standing| (own.cluster, own.fitness);
-        let is_reordered = self.0.iter().map(states).eq(new.0.iter().map(states));
+        let added = new.0.iter().filter(|standing| self.get(standing.cluster).is_none());
+        // If no cluster has another state, only their groups can differ.
+        let is_reordered = self.fitness_by_cluster().eq(new.fitness_by_cluster());
         self.0.iter().chain(added).filter_map(move |&Standing { cluster, .. }| {
             let before = self.fitness(cluster);
             let after = new.fitness(cluster);
@@ -180,7 +194,11 @@ impl Standings {
             }
             let served = self.is_served_by(cluster);
             let serves = new.is_served_by(cluster);
-            (served != serves || before != after && before.min(after) == Fitness::Working).then(|| ServingChange {
+            let starts_or_stops_working = before != after && before.min(after) == Fitness::Working;
+            if served == serves && !starts_or_stops_working {
+                return None;
+            }
+            Some(ServingChange {
                 cluster,
                 is_recovery: if is_reordered { serves } else { after < before },
                 fault: if is_reordered { Fitness::Working } else { before.max(after) },
@@ -197,38 +215,53 @@ impl Standings {
     fn read(&mut self, entry: Option<ServiceEntry<'_>>) {
         self.0.clear();
         let Some(entry) = entry.map(ServiceEntry::complete) else { return };
-        let is_listed = |c: &CandidateEntry| c.group() != UNLISTED || entry.has_client_rules();
         let mut best_class = (true, true);
-        for candidate in entry.candidates().filter(|c| !c.has(flag::IMPORT)).filter(is_listed) {
+        for candidate in entry.candidates() {
+            let is_listed = candidate.group() != UNLISTED || entry.has_client_rules();
+            if candidate.has(flag::IMPORT) || !is_listed {
+                continue;
+            }
+
+            // Only the candidates of the lowest class count.
             let class = (candidate.has_routing_flag(routing_flag::LAST_RESORT), !candidate.has(flag::EXPOSED));
+            if class > best_class {
+                continue;
+            }
             if class < best_class {
                 best_class = class;
                 self.0.clear();
             }
-            let own = Standing { cluster: candidate.cluster(), fitness: fitness(candidate), group: candidate.group() };
-            match self.0.last_mut().filter(|last| last.cluster == own.cluster) {
-                _ if class > best_class => {}
-                None => self.0.push(own),
-                // Clients inside and outside get different addresses. The worse ones count, if they exist.
-                Some(last) if last.fitness.max(own.fitness) == Fitness::WithoutAddress => *last = own.min(*last),
-                Some(last) => *last = own.max(*last),
+
+            let standing =
+                Standing { cluster: candidate.cluster(), fitness: fitness(candidate), group: candidate.group() };
+            // A cluster has two candidates if clients inside and outside get different addresses. The worse one counts,
+            // unless it has no address.
+            match self.0.last_mut().filter(|last| last.cluster == standing.cluster) {
+                None => self.0.push(standing),
+                Some(last) if last.fitness.max(standing.fitness) == Fitness::WithoutAddress => {
+                    *last = standing.min(*last);
+                }
+                Some(last) => *last = standing.max(*last),
             }
         }
     }
 
+    /// Returns a copy that includes the states of whole `clusters`.
     fn within(&self, clusters: &[WholeCluster]) -> Standings {
         let mut standings = self.clone();
         standings.apply(clusters);
         standings
     }
 
+    /// Lowers the state of each cluster to the one that it has for all its names.
     fn apply(&mut self, clusters: &[WholeCluster]) {
-        for own in &mut self.0 {
-            own.fitness = own.fitness.max(match clusters[own.cluster.index()] {
+        for standing in &mut self.0 {
+            let whole_cluster = match clusters[standing.cluster.index()] {
                 WholeCluster { is_drained: true, .. } => Fitness::Drained,
                 WholeCluster { is_mass_unready: true, .. } => Fitness::MassUnready,
                 WholeCluster { .. } => Fitness::Working,
-            });
+            };
+            standing.fitness = standing.fitness.max(whole_cluster);
         }
     }
 }
@@ -242,15 +275,11 @@ impl Fitness {
 fn fitness(candidate: CandidateEntry) -> Fitness {
     let addresses = candidate.ingress();
     let has_address = addresses.v4.count + addresses.v6.count > 0;
-    let fails = |v4: bool| {
-        let health = candidate.health();
-        health.down.has(v4) || u32::from(health.suspect[usize::from(!v4)]) == addresses.family(v4).count
-    };
     if candidate.has(flag::EXPOSED) && !has_address && candidate.aliases_at().is_none() {
         Fitness::WithoutAddress
     } else if !candidate.has(flag::READY | flag::PODS) {
         Fitness::Unready
-    } else if has_address && candidate.has_ingress_details() && fails(true) && fails(false) {
+    } else if has_address && candidate.has_ingress_details() && all_addresses_fail(candidate) {
         Fitness::Failing
     } else if candidate.weight() == 0 {
         Fitness::Drained
@@ -259,4 +288,13 @@ fn fitness(candidate: CandidateEntry) -> Fitness {
     } else {
         Fitness::Working
     }
+}
+
+/// Reports whether the candidate has no ingress address that is neither suspect nor down.
+fn all_addresses_fail(candidate: CandidateEntry) -> bool {
+    let health = candidate.health();
+    let addresses = candidate.ingress();
+    let ipv4_fails = health.down.ipv4 || u32::from(health.suspect[0]) == addresses.v4.count;
+    let ipv6_fails = health.down.ipv6 || u32::from(health.suspect[1]) == addresses.v6.count;
+    ipv4_fails && ipv6_fails
 }

@@ -121,8 +121,9 @@ impl SurvivingServices {
         let mut labels = NameLabels::new(map::entry_key(entry.octets()).name);
         let name = labels.next();
         let namespace = labels.next();
-        let compare =
-            |key: &ServiceKey| (Some(key.namespace.as_bytes()), Some(key.name.as_bytes())).cmp(&(namespace, name));
-        self.0.binary_search_by(compare).is_ok()
+        let position = self.0.binary_search_by(|key| {
+            (Some(key.namespace.as_bytes()), Some(key.name.as_bytes())).cmp(&(namespace, name))
+        });
+        position.is_ok()
     }
 }

@@ -85,11 +85,15 @@ struct BackendRules<'a> {
 impl BackendRules<'_> {
     /// Reports whether external and internal clients get different addresses of the backend.
     fn is_split(&self, backend: &ClusterBackend) -> bool {
+        if backend.exposure != Exposure::LoadBalancer || !self.replacement.is_empty() {
+            return false;
+        }
+        if backend.is_internal {
+            return true;
+        }
         let ranges = &self.clusters[backend.cluster.index()].ingress;
-        let is_internal = |address: &IpAddr| ranges.visibility(*address) == Visibility::InsideClusters;
-        let exposed = backend.exposure == Exposure::LoadBalancer && self.replacement.is_empty();
-        exposed
-            && (backend.is_internal || !ranges.inside_clusters.is_empty() && backend.ingress.iter().any(is_internal))
+        !ranges.inside_clusters.is_empty()
+            && backend.ingress.iter().any(|address| ranges.visibility(*address) == Visibility::InsideClusters)
     }
 
     /// Returns the backends of a host name with the clients that get them, if these must be chosen for each view. Returns
@@ -99,19 +103,28 @@ impl BackendRules<'_> {
         if !has_several {
             return None;
         }
-        let [external, internal] = [false, true]
-            .map(|internal| backends_in_view(self.backends, self.clusters, internal, self.overrides.health));
-        let for_clients = |(external, internal)| match external == internal {
-            true => vec![(ClientGroup::All, external)],
-            false => vec![(ClientGroup::External, external), (ClientGroup::Internal, internal)],
-        };
-        Some(external.into_iter().zip(internal).flat_map(for_clients).collect())
+        let external = backends_in_view(self.backends, self.clusters, false, self.overrides.health);
+        let internal = backends_in_view(self.backends, self.clusters, true, self.overrides.health);
+        let mut selected = Vec::new();
+        for (external, internal) in external.into_iter().zip(internal) {
+            if external == internal {
+                selected.push((ClientGroup::All, external));
+            } else {
+                selected.push((ClientGroup::External, external));
+                selected.push((ClientGroup::Internal, internal));
+            }
+        }
+        Some(selected)
     }
 
     /// Returns the backend from which `backend`, which may be merged from several gateways, has an address.
     fn source_of<'b>(&'b self, backend: &'b ClusterBackend, address: IpAddr) -> &'b ClusterBackend {
-        let has_address = |own: &&ClusterBackend| own.cluster == backend.cluster && own.ingress.contains(&address);
-        backend.origin.as_ref().and_then(|_| self.backends.iter().find(has_address)).unwrap_or(backend)
+        // Only the backends of host names have an origin, and only these are merged.
+        if backend.origin.is_none() {
+            return backend;
+        }
+        let mut in_cluster = self.backends.iter().filter(|source| source.cluster == backend.cluster);
+        in_cluster.find(|source| source.ingress.contains(&address)).unwrap_or(backend)
     }
 
     /// Returns the place of a backend in `order`. Its priority splits the group of the order.
@@ -121,26 +134,48 @@ impl BackendRules<'_> {
         const SHARE_UNIT: u16 = u16::MAX / TrafficOrder::MAX_SHARE;
         let cluster = &self.clusters[backend.cluster.index()];
         let is_fixed = cluster.source.has_addresses();
-        let entry = order.map_or((!is_fixed).then(OrderEntry::default), |order| order.entry(&cluster.name));
+        let entry = match order {
+            Some(order) => order.entry(&cluster.name),
+            // A cluster with `addresses` only gets traffic if an order lists it.
+            None if is_fixed => None,
+            None => Some(OrderEntry::default()),
+        };
         let priority = backend.overrides.priority.unwrap_or(0).min(AnnotationOverrides::MAX_PRIORITY);
         let share = entry.and_then(|entry| entry.share);
-        let weight = share.filter(|_| cluster.weight > 0).map_or(cluster.weight, |share| share * SHARE_UNIT);
-        let is_last_resort = |(order, own): (&TrafficOrder, OrderEntry)| {
-            let is_member = |other: &&ClusterConfig| order.entry(&other.name).is_some_and(|e| e.group == own.group);
-            order.ends_with(own.group) && self.clusters.iter().filter(is_member).all(|c| c.source.has_addresses())
+        let weight = match share {
+            // A cluster with the weight 0 stays drained, whatever its share.
+            Some(share) if cluster.weight > 0 => share * SHARE_UNIT,
+            Some(_) | None => cluster.weight,
         };
+
         let mut flags = 0;
-        let mut set = |bit: u8, on: bool| flags |= if on { bit } else { 0 };
-        set(routing_flag::SHARE, share.is_some());
-        set(routing_flag::HAS_ENDPOINTS, backend.grade() == Grade::Doubtful);
-        set(routing_flag::RESERVE, backend.is_below_minimum || (self.overrides.is_waiting)(backend.cluster));
-        set(routing_flag::FIXED, is_fixed);
-        set(routing_flag::LAST_RESORT, is_fixed && order.zip(entry).is_some_and(is_last_resort));
+        if share.is_some() {
+            flags |= routing_flag::SHARE;
+        }
+        if backend.grade() == Grade::Doubtful {
+            flags |= routing_flag::HAS_ENDPOINTS;
+        }
+        if backend.is_below_minimum || (self.overrides.is_waiting)(backend.cluster) {
+            flags |= routing_flag::RESERVE;
+        }
+        if is_fixed {
+            flags |= routing_flag::FIXED;
+            if order.zip(entry).is_some_and(|(order, entry)| self.is_last_resort(order, entry.group)) {
+                flags |= routing_flag::LAST_RESORT;
+            }
+        }
         Place {
             weight: backend.overrides.backend_weight(weight),
             group: entry.map_or(UNLISTED, |entry| entry.group * PRIORITIES + u16::from(priority)),
             flags,
         }
+    }
+
+    /// Reports whether `group` is the last of several in `order`, and has only clusters with `addresses`.
+    fn is_last_resort(&self, order: &TrafficOrder, group: u16) -> bool {
+        let mut members =
+            self.clusters.iter().filter(|cluster| order.entry(&cluster.name).is_some_and(|entry| entry.group == group));
+        order.ends_with(group) && members.all(|cluster| cluster.source.has_addresses())
     }
 
     /// Appends the candidates of a backend. `parts` describe it for internal clients; others get the addresses `external`.
@@ -151,9 +186,9 @@ impl BackendRules<'_> {
         parts: CandidateParts<'_>,
         external: &[IpAddr],
     ) {
-        let is_split = self.is_split(backend);
-        if !is_split || parts.clients == ClientGroup::Internal {
-            return encoder.push(&parts);
+        if !self.is_split(backend) || parts.clients == ClientGroup::Internal {
+            encoder.push(&parts);
+            return;
         }
         let (ingress, health) = self.apply_health(backend, external, parts.aliases);
         encoder.push(&CandidateParts {
@@ -187,8 +222,7 @@ impl BackendRules<'_> {
         );
         if !aliases.is_empty() {
             // Clients resolve an alias for both families, so it is down only if all addresses are.
-            let is_down = |v4: bool| if v4 { health.down.ipv4 } else { health.down.ipv6 };
-            let down = !addresses.is_empty() && addresses.iter().all(|address| is_down(address.is_ipv4()));
+            let down = !addresses.is_empty() && addresses.iter().all(|address| health.down.has(address.is_ipv4()));
             health.down = PerFamily { ipv4: down, ipv6: down };
             health.port_up = PerFamily { ipv4: health.port_up.any(), ipv6: health.port_up.any() };
         }
@@ -241,6 +275,7 @@ impl Compiler {
         names.check_static(&[]);
         names.check_ports(service);
         names.check_wildcard();
+
         let hostnames = match service_config {
             // A name with a CNAME record has no other data.
             _ if names.has_static_records() => settings::BalancerNameMode::Addresses,
@@ -252,20 +287,25 @@ impl Compiler {
         let client_rules = zone.clients_of(&service.key);
         let backends = &service.backends;
         let rules = BackendRules { clusters, hostnames, replacement, order, client_rules, overrides, backends };
+
+        // The backends are either those selected for each view, or all of the service.
         let selected = rules.select_by_view();
         let unchanged = if selected.is_some() { &[] } else { &service.backends[..] };
-        let backends = || {
-            let selected = selected.iter().flatten().map(|(clients, backend)| (*clients, backend));
-            unchanged.iter().map(|backend| (ClientGroup::All, backend)).chain(selected)
-        };
-        let is_split = |(clients, backend): &(ClientGroup, &_)| *clients == ClientGroup::All && rules.is_split(backend);
-        let candidates = backends().count() + backends().filter(is_split).count() + service.imports.len();
-        let bit =
-            |rule: &ClientRule| self.selectors.binary_search(&rule.clients).expect("all selectors are listed") as u8;
-        self.encoder.begin(key, candidates, settings, client_rules.iter().map(bit));
+        let backends = unchanged
+            .iter()
+            .map(|backend| (ClientGroup::All, backend))
+            .chain(selected.iter().flatten().map(|(clients, backend)| (*clients, backend)));
+        let mut candidates = service.imports.len();
+        for (clients, backend) in backends.clone() {
+            candidates += if clients == ClientGroup::All && rules.is_split(backend) { 2 } else { 1 };
+        }
+        let selector_bits = client_rules
+            .iter()
+            .map(|rule| self.selectors.binary_search(&rule.clients).expect("all selectors are listed") as u8);
+        self.encoder.begin(key, candidates, settings, selector_bits);
         self.visible_addresses.clear();
         self.local_addresses.clear();
-        let mut totals = RecordTotals::default();
+
         // Imports come first: a view that sees one ignores all other candidates.
         for (cluster, import) in &service.imports {
             self.local_addresses.extend(&import.addresses);
@@ -290,17 +330,22 @@ impl Compiler {
                 pod_addresses: &[],
             });
         }
+
+        let mut totals = RecordTotals::default();
         let ready_ports = ReadyPorts::new(service, clusters);
-        for (clients, backend) in backends() {
+        for (clients, backend) in backends {
             let cluster = &clusters[backend.cluster.index()];
             let ports = ready_ports.as_ref().map(|ready_ports| ready_ports.published(backend, cluster));
             let ports = ports.as_deref().unwrap_or(&backend.ports);
             self.encode_backend(backend, clients, ports, &rules, names, &mut totals);
         }
+
         // An undeclared address is worth a warning even if the cluster has another gateway.
-        for backend in service.backends.iter().filter(|_| selected.is_some()) {
-            self.ingress.set(backend, &clusters[backend.cluster.index()]);
-            names.notes.extend(self.ingress.undeclared_notes(backend.cluster));
+        if selected.is_some() {
+            for backend in &service.backends {
+                self.ingress.set(backend, &clusters[backend.cluster.index()]);
+                names.notes.extend(self.ingress.undeclared_notes(backend.cluster));
+            }
         }
         let RecordTotals { omitted, most_records: records } = totals;
         if omitted > 0 {
@@ -330,9 +375,11 @@ impl Compiler {
         self.ingress.set(backend, cluster);
         names.notes.extend(self.ingress.undeclared_notes(backend.cluster));
         let needs_address = backend.exposure == Exposure::LoadBalancer && replacement.is_empty();
-        if needs_address && clients != ClientGroup::Internal && self.ingress.external.is_empty() {
-            names.notes.extend(self.ingress.no_external_address(backend, hostnames));
+        let lacks_address = needs_address && clients != ClientGroup::Internal && self.ingress.external.is_empty();
+        if lacks_address && let Some(note) = self.ingress.no_external_address(backend, hostnames) {
+            names.notes.push(note);
         }
+
         // A global load balancer replaces the ingress addresses of all clusters, so every backend is
         // reachable through it.
         let exposed = backend.exposure == Exposure::LoadBalancer || !replacement.is_empty();
@@ -343,21 +390,30 @@ impl Compiler {
         };
         collect_cluster_ips(backend, &mut self.cluster_ips);
         let headless = backend.cluster_address == ClusterAddress::Headless;
+
         let mut flags = names.name_flags(&[cluster.name.as_bytes()]);
-        let mut set = |bit: u8, on: bool| flags |= if on { bit } else { 0 };
-        set(flag::READY, backend.ready);
-        set(flag::EXPOSED, exposed);
-        set(flag::HEADLESS, headless);
+        if backend.ready {
+            flags |= flag::READY;
+        }
+        if exposed {
+            flags |= flag::EXPOSED;
+        }
+        if headless {
+            flags |= flag::HEADLESS;
+        }
+
         let hosts = if headless { names.hosts(backend, cluster) } else { Vec::new() };
         let pod_addresses = sorted_unique(hosts.iter().flat_map(|host| &host.addresses).copied());
         self.visible_addresses.extend(internal.iter().chain(&pod_addresses));
         self.local_addresses.extend(&self.cluster_ips);
         totals.add(internal, &pod_addresses, &hosts, backend);
+
         let uses_cname = hostnames == settings::BalancerNameMode::Cname && exposed && replacement.is_empty();
         // If all addresses of a load balancer are undeclared, its host name is not published either.
         let has_only_undeclared = internal.is_empty() && !self.ingress.undeclared.is_empty();
         let aliases = if uses_cname && !has_only_undeclared { names.aliases(backend) } else { Vec::new() };
         let (ingress, health) = rules.apply_health(backend, internal, &aliases);
+
         let other_places: Vec<Place> =
             rules.client_rules.iter().map(|rule| rules.place(backend, Some(&rule.order))).collect();
         let parts = CandidateParts {
@@ -421,22 +477,33 @@ fn order_by_health(
     let mut ordered = Vec::with_capacity(addresses.len());
     let mut summary = IngressHealth::default();
     for v4 in [true, false] {
-        let family = || addresses.iter().zip(&verdicts).filter(move |(address, _)| address.is_ipv4() == v4);
-        let port_up = family().all(|(_, health)| *health != Health::Up) && family().any(|(ip, _)| is_port_up(*ip));
-        *(if v4 { &mut summary.port_up.ipv4 } else { &mut summary.port_up.ipv6 }) = port_up;
-        let family = || family().filter(|(address, _)| !port_up || is_port_up(**address));
-        let mut append = |verdict| {
-            let before = ordered.len();
-            ordered.extend(family().filter(|(_, health)| **health == verdict).map(|(address, _)| *address));
-            ordered.len() - before
-        };
-        let [up, suspect] = [Health::Up, Health::Suspect].map(&mut append);
+        let with_health = addresses.iter().copied().zip(verdicts.iter().copied());
+        let family = with_health.filter(|(address, _)| address.is_ipv4() == v4);
+        let has_working = family.clone().any(|(_, health)| health == Health::Up);
+        let port_up = !has_working && family.clone().any(|(address, _)| is_port_up(address));
+        summary.port_up.set(v4, port_up);
+
+        let usable = family.filter(|(address, _)| !port_up || is_port_up(*address));
+        let up = append_with_health(&mut ordered, usable.clone(), Health::Up);
+        let suspect = append_with_health(&mut ordered, usable.clone(), Health::Suspect);
         summary.suspect[usize::from(!v4)] = suspect.min(MAX_CANDIDATE_ADDRESSES.saturating_sub(up)) as u8;
-        if up + suspect == 0 && !defect!(EmptyAnswer) && append(Health::Down) > 0 {
-            *(if v4 { &mut summary.down.ipv4 } else { &mut summary.down.ipv6 }) = true;
+        if up + suspect == 0 && !defect!(EmptyAnswer) {
+            let down = append_with_health(&mut ordered, usable, Health::Down);
+            summary.down.set(v4, down > 0);
         }
     }
     (Cow::Owned(ordered), summary)
+}
+
+/// Appends those of `addresses` to `ordered` that have the `wanted` health. Returns their number.
+fn append_with_health(
+    ordered: &mut Vec<IpAddr>,
+    addresses: impl Iterator<Item = (IpAddr, Health)>,
+    wanted: Health,
+) -> usize {
+    let before = ordered.len();
+    ordered.extend(addresses.filter(|(_, health)| *health == wanted).map(|(address, _)| address));
+    ordered.len() - before
 }
 
 /// Returns a service's own answer settings, such as its TTL, or `None` if they equal the defaults of its zone.
@@ -457,14 +524,15 @@ fn settings(
         settings::BalancerNameMode::Cname => None,
     };
     let ttl = max_ttl.map_or(ttl, |max_ttl| ttl.min(max_ttl.max(MIN_TTL)));
-    let limits = |mode, max_addresses| AnswerLimits { mode, max_addresses };
+
     let (external, internal) = match service_config {
-        Some(service_config) => {
-            let max_answers = service_config.max_answers;
-            (limits(service_config.external_mode, max_answers), limits(service_config.internal_mode, max_answers))
-        }
+        Some(config) => (
+            AnswerLimits { mode: config.external_mode, max_addresses: config.max_answers },
+            AnswerLimits { mode: config.internal_mode, max_addresses: config.max_answers },
+        ),
         None => (policy.external, policy.internal),
     };
+
     // A single cluster must not change the order for the clients of all others.
     let sticky_count = service.backends.iter().filter(|backend| backend.sticky).count();
     let sticky = sticky_count > 0 && 2 * sticky_count >= service.backends.len();
@@ -486,14 +554,16 @@ struct RecordTotals {
 impl RecordTotals {
     fn add(&mut self, ingress: &[IpAddr], pods: &[IpAddr], hosts: &[HostParts<'_>], backend: &ClusterBackend) {
         for v4 in [true, false] {
-            let of_family = |a: &&IpAddr| a.is_ipv4() == v4;
-            self.omitted += ingress.iter().filter(of_family).count().saturating_sub(MAX_CANDIDATE_ADDRESSES);
-            self.most_records = self.most_records.max(pods.iter().filter(of_family).count());
+            self.omitted += count_family(ingress, v4).saturating_sub(MAX_CANDIDATE_ADDRESSES);
+            self.most_records = self.most_records.max(count_family(pods, v4));
         }
-        let targets = match hosts.is_empty() {
-            true => backend.ports.len(),
-            false => hosts.iter().map(|host| host.ports.len()).sum(),
-        };
+        let targets =
+            if hosts.is_empty() { backend.ports.len() } else { hosts.iter().map(|host| host.ports.len()).sum() };
         self.most_records = self.most_records.max(targets);
     }
+}
+
+/// Returns the number of IPv4 (`v4`) or IPv6 addresses.
+fn count_family(addresses: &[IpAddr], v4: bool) -> usize {
+    addresses.iter().filter(|address| address.is_ipv4() == v4).count()
 }

@@ -244,12 +244,11 @@ impl<'a> ServiceEntry<'a> {
     fn read_settings(self) -> ServiceSettings {
         let octets: &[u8; SETTINGS_OCTETS] =
             self.0[name_end(self.0)..].first_chunk().expect("settings follow the name if the kind says so");
-        let [a, b, c, d, external @ .., i1, i2, i3, sticky] = *octets;
         ServiceSettings {
-            ttl: u32::from_le_bytes([a, b, c, d]),
-            external: decode_limits(external),
-            internal: decode_limits([i1, i2, i3]),
-            sticky: sticky != 0,
+            ttl: u32_at(octets, 0),
+            external: decode_limits(*octets_at(octets, 4)),
+            internal: decode_limits(*octets_at(octets, 7)),
+            sticky: octets[10] != 0,
         }
     }
 
@@ -356,7 +355,7 @@ impl<'a> ServiceEntry<'a> {
 
     /// Returns each cluster of a compact entry with two IPv4 addresses: load balancer (low 32 bits), clusterIP (high 32).
     #[inline(always)]
-    pub(crate) fn uniform_candidates(self) -> impl Iterator<Item = (ClusterId, u64)> {
+    pub(crate) fn uniform_candidates(self) -> impl Iterator<Item = (ClusterId, u64)> + Clone {
         let clusters = self.uniform_clusters().iter().map(|&id| ClusterId(u16::from_le_bytes(id)));
         clusters.zip(self.uniform_addresses().iter().map(|&pair| u64::from_le_bytes(pair)))
     }
@@ -441,14 +440,18 @@ impl<'a> ServiceEntry<'a> {
         let mut counts = [1, 0, 1, 0];
         let mut ingress_flags = 0;
         if self.has_uniform_gateways() {
-            let [ipv4, ipv6] = [true, false].map(|v4| GatewaySpans(u32_at(self.0, addresses as usize)).family(v4));
-            (addresses, counts) = (ports + ipv4.offset, [ipv4.count as u8, ipv6.count as u8, 0, 0]);
+            let spans = GatewaySpans(u32_at(self.0, addresses as usize));
+            let ipv4 = spans.family(true);
+            let ipv6 = spans.family(false);
+            addresses = ports + ipv4.offset;
+            counts = [ipv4.count as u8, ipv6.count as u8, 0, 0];
             ingress_flags = candidate::ingress_flag::GATEWAY;
         }
         let RuntimeState { ready, shedding } =
             RuntimeState::from_bits(self.compact_states().nth(n).unwrap_or_default());
         let ready = if ready { flag::READY } else { 0 };
         let overloaded = if shedding.overloaded { flag::OVERLOADED } else { 0 };
+
         let mut fields = [0; CANDIDATE_OCTETS];
         fields[..2].copy_from_slice(&self.0[at + 2 + 2 * n..][..2]);
         fields[2..4].copy_from_slice(&self.0[at..at + 2]);

@@ -63,15 +63,22 @@ pub(super) fn in_zone<'a>(
     zone: &ZoneConfig,
     config: &Config,
 ) -> Option<Cow<'a, FederatedService>> {
-    let is_fixed = |backend: &ClusterBackend| config.cluster(backend.cluster).source.has_addresses();
-    if !service.backends.iter().any(is_fixed) {
+    if !service.backends.iter().any(|backend| is_fixed(backend, config)) {
         return Some(Cow::Borrowed(service));
     }
     let mut service = service.clone();
     let FederatedService { key, backends, .. } = &mut service;
-    backends.retain(|backend| !is_fixed(backend) || zone.lists(key, &config.cluster(backend.cluster).name));
-    let exists = !backends.iter().all(is_fixed) || !backends.is_empty() && zone.services.contains_key(key);
+    backends.retain(|backend| !is_fixed(backend, config) || zone.lists(key, &config.cluster(backend.cluster).name));
+
+    // Clusters with `addresses` alone only create a name that the zone's configuration lists.
+    let has_only_fixed = backends.iter().all(|backend| is_fixed(backend, config));
+    let exists = !has_only_fixed || !backends.is_empty() && zone.services.contains_key(key);
     exists.then_some(Cow::Owned(service))
+}
+
+/// Reports whether the backend belongs to a cluster with `addresses`.
+fn is_fixed(backend: &ClusterBackend, config: &Config) -> bool {
+    config.cluster(backend.cluster).source.has_addresses()
 }
 
 fn exported_service(service: &FederatedService) -> Option<Cow<'_, FederatedService>> {
@@ -98,6 +105,7 @@ fn merged_exports(service: &FederatedService, config: &Config, notes: &mut Vec<N
         let cluster = config.cluster(backend.cluster);
         (cluster.is_registered(), backend.export_created_at, cluster.name.clone())
     });
+
     if let Some(oldest) = backends.first() {
         let headless = oldest.cluster_address == ClusterAddress::Headless;
         backends.retain(|backend| {
@@ -107,38 +115,45 @@ fn merged_exports(service: &FederatedService, config: &Config, notes: &mut Vec<N
             }
             agrees
         });
-        let mut all_ports: Vec<Port> = Vec::new();
-        let mut numbers: BTreeMap<(&Option<Label>, Protocol), NonZeroU16> = BTreeMap::new();
-        for backend in &backends {
-            let mut omitted_ports = 0;
-            for port in &backend.ports {
-                match numbers.get(&(&port.name, port.protocol)) {
-                    None if all_ports.len() == MAX_PORTS => omitted_ports += 1,
-                    None => {
-                        numbers.insert((&port.name, port.protocol), port.number);
-                        all_ports.push(port.clone());
-                    }
-                    Some(number) if *number == port.number => {}
-                    Some(_) => {
-                        let port = port.name.as_ref().map(ToString::to_string).unwrap_or_default();
-                        notes.push(Note::in_cluster(backend.cluster, Reason::PortConflict { port }));
-                    }
-                }
-            }
-            if omitted_ports > 0 {
-                notes.push(Note::in_cluster(backend.cluster, Reason::TooManyPorts { omitted: omitted_ports }));
-            }
-        }
+        let all_ports = merged_ports(&backends, notes);
         for backend in &mut backends {
             backend.ports.clone_from(&all_ports);
             // All clusters share one SRV target, so the readiness of single ports has no effect.
             backend.unready_ports.clear();
         }
     }
+
     backends.sort_by_key(|backend| backend.cluster);
     let imports: Vec<_> = service.imports.iter().filter(|(_, import)| !import.addresses.is_empty()).cloned().collect();
     let exists = !backends.is_empty() || !imports.is_empty();
     exists.then(|| FederatedService { imports, ..FederatedService::new(service.key.clone(), backends) })
+}
+
+/// Returns the ports of all `backends`. If they disagree about the number of a port, the first backend decides.
+fn merged_ports(backends: &[ClusterBackend], notes: &mut Vec<Note>) -> Vec<Port> {
+    let mut all_ports: Vec<Port> = Vec::new();
+    let mut numbers: BTreeMap<(&Option<Label>, Protocol), NonZeroU16> = BTreeMap::new();
+    for backend in backends {
+        let mut omitted_ports = 0;
+        for port in &backend.ports {
+            match numbers.get(&(&port.name, port.protocol)) {
+                None if all_ports.len() == MAX_PORTS => omitted_ports += 1,
+                None => {
+                    numbers.insert((&port.name, port.protocol), port.number);
+                    all_ports.push(port.clone());
+                }
+                Some(number) if *number == port.number => {}
+                Some(_) => {
+                    let port = port.name.as_ref().map(ToString::to_string).unwrap_or_default();
+                    notes.push(Note::in_cluster(backend.cluster, Reason::PortConflict { port }));
+                }
+            }
+        }
+        if omitted_ports > 0 {
+            notes.push(Note::in_cluster(backend.cluster, Reason::TooManyPorts { omitted: omitted_ports }));
+        }
+    }
+    all_ports
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::location::{
 };
 use crate::memory::prefetch;
 use crate::model::{ClusterId, Label, View};
-use crate::settings::{ClientSelector, ClusterConfig, Config, PlaceList};
+use crate::settings::{ClientSelector, Config, PlaceList};
 
 /// IP prefixes with their geographic locations, from one source such as a GeoIP database.
 pub type GeoLayer = Vec<(IpNet, GeoLocation)>;
@@ -45,31 +45,61 @@ struct ClientSelectors {
 impl ClientSelectors {
     /// Returns `None` if `config` has no `clients`. `configured` has the layers that take precedence over `databases`.
     fn new(config: &Config, configured: &[GeoLayer], databases: &[GeoLayer]) -> Option<ClientSelectors> {
-        let selectors = Some(config.client_selectors()).filter(|all| !all.is_empty())?;
-        let matching = |location: &GeoLocation| {
-            let bit = |(n, selector): (u32, &&ClientSelector)| Selectors::from(selector.contains(location)) << n;
-            (0..).zip(&selectors).map(bit).sum::<Selectors>()
-        };
-        // A client's region and its country can come from different sources.
-        let of_region = |at: &GeoLocation| {
-            at.has_position().then(|| matching(&GeoLocation { region: at.region.clone(), ..GeoLocation::default() }))
-        };
-        let of_codes = |at: &GeoLocation| at.has_codes().then(|| matching(&GeoLocation { region: None, ..at.clone() }));
-        let merged = |value: &dyn Fn(&GeoLocation) -> Option<Selectors>| {
-            let values = |layer: &GeoLayer| layer.iter().filter_map(|(net, at)| Some((*net, value(at)?))).collect();
-            merge_layers(configured.iter().chain(databases).map(values))
-        };
-        let cidrs =
-            (0..).zip(&selectors).map(|(n, selector)| selector.cidrs.iter().map(|net| (*net, 1 << n)).collect());
-        let of_view = |view| match view {
+        let selectors = config.client_selectors();
+        if selectors.is_empty() {
+            return None;
+        }
+
+        let mut layers = Vec::new();
+        for (bit, selector) in selectors.iter().enumerate() {
+            layers.push(selector.cidrs.iter().map(|net| (*net, 1 << bit)).collect());
+        }
+        // A client's region and its country can come from different sources, so each has its own layer.
+        let sources = configured.iter().chain(databases);
+        layers.push(merge_layers(sources.clone().map(|source| selectors_by_region(&selectors, source))));
+        layers.push(merge_layers(sources.map(|source| selectors_by_codes(&selectors, source))));
+
+        let by_view = config.views().into_iter().map(|view| match view {
             View::External => 0,
-            View::Internal(id) => matching(&config.cluster(id).location()),
-        };
-        Some(ClientSelectors {
-            external: SelectorMap::new(cidrs.chain([merged(&of_region), merged(&of_codes)])),
-            by_view: config.views().into_iter().map(of_view).collect(),
-        })
+            View::Internal(cluster) => matching_selectors(&selectors, &config.cluster(cluster).location()),
+        });
+        Some(ClientSelectors { external: SelectorMap::new(layers), by_view: by_view.collect() })
     }
+}
+
+/// Returns a bit for each of `selectors` that contains `location`.
+fn matching_selectors(selectors: &[&ClientSelector], location: &GeoLocation) -> Selectors {
+    let mut matching = 0;
+    for (bit, selector) in selectors.iter().enumerate() {
+        matching |= Selectors::from(selector.contains(location)) << bit;
+    }
+    matching
+}
+
+/// Returns the prefixes of `layer` that have a position, each with the selectors that match its region.
+fn selectors_by_region(selectors: &[&ClientSelector], layer: &GeoLayer) -> Vec<(IpNet, Selectors)> {
+    let mut prefixes = Vec::new();
+    for (net, location) in layer.iter().filter(|(_, location)| location.has_position()) {
+        let only_region = GeoLocation { region: location.region.clone(), ..GeoLocation::default() };
+        prefixes.push((*net, matching_selectors(selectors, &only_region)));
+    }
+    prefixes
+}
+
+/// Returns the prefixes of `layer` that have codes, such as that of a country, each with the selectors that match these.
+fn selectors_by_codes(selectors: &[&ClientSelector], layer: &GeoLayer) -> Vec<(IpNet, Selectors)> {
+    let mut prefixes = Vec::new();
+    for (net, location) in layer.iter().filter(|(_, location)| location.has_codes()) {
+        let without_region = GeoLocation { region: None, ..location.clone() };
+        prefixes.push((*net, matching_selectors(selectors, &without_region)));
+    }
+    prefixes
+}
+
+/// Returns the positions of the prefixes in `layer`. It omits those that only have codes, so that a later layer can locate them.
+fn client_positions(layer: GeoLayer) -> Vec<(IpNet, ClientPosition)> {
+    let located = layer.into_iter().filter(|(_, location)| location.has_position() || !location.has_codes());
+    located.map(|(net, location)| (net, ClientPosition::Located(location))).collect()
 }
 
 impl GeoMap {
@@ -89,25 +119,24 @@ impl GeoMap {
         places: GeoLayer,
         databases: Vec<GeoLayer>,
     ) -> GeoMap {
-        let ranks = |times: RoundTrips| ranks_by_time(&times, config.clusters.len());
-        let measured = measured.into_iter().map(|(net, times)| (net, ClientPosition::Measured(ranks(times)))).collect();
-        let located = |layer: GeoLayer| {
-            let positions = layer.into_iter().filter(|(_, at)| at.has_position() || !at.has_codes());
-            positions.map(|(net, at)| (net, ClientPosition::Located(at))).collect()
-        };
+        let cluster_count = config.clusters.len();
+        let measured = measured
+            .into_iter()
+            .map(|(net, times)| (net, ClientPosition::Measured(ranks_by_time(&times, cluster_count))))
+            .collect();
         let mut operator = places;
         operator.extend(inline_places(config));
         let clusters = cluster_clients(config).map(|(cidr, location, _)| (cidr, location)).collect();
         let configured = [operator, clusters];
         let selectors = ClientSelectors::new(config, &configured, &databases).map(Arc::new);
-        let layers = [measured].into_iter().chain(configured.into_iter().chain(databases).map(located));
-        let positions = merge_layers(layers);
+        let located = configured.into_iter().chain(databases).map(client_positions);
+        let positions = merge_layers([measured].into_iter().chain(located));
+
         let distances = config.location.region_distances();
         let times = ClusterTimes::default();
         let views = view_proximities(config, &times);
         let own_order = own_order(config, &times);
         let orderings = ClientOrderings::build(&config.cluster_sites(), &distances, positions, own_order.as_deref());
-        let cluster_count = config.clusters.len();
         GeoMap { proximities: proximities(&orderings), orderings, cluster_count, views, own_order, selectors }
     }
 
@@ -264,9 +293,9 @@ impl GeoMapPublisher {
 ///
 /// Most resolvers prefer the name server that responds fastest, so they are probably near the instance that they ask.
 fn own_order(config: &Config, times: &ClusterTimes) -> Option<Box<[u8]>> {
-    let own = config.cluster_of_resolvers()?;
-    let mut ranks = times.distance_ranks(config, own);
-    ranks[own.index()] = DistanceRank::OWN_CLUSTER.number();
+    let own_cluster = config.cluster_of_resolvers()?;
+    let mut ranks = times.distance_ranks(config, own_cluster);
+    ranks[own_cluster.index()] = DistanceRank::OWN_CLUSTER.number();
     Some(ranks)
 }
 
@@ -282,22 +311,24 @@ fn proximities(orderings: &ClientOrderings) -> Box<[Proximity]> {
 /// Returns how near each cluster is to the clients of each view. For the external view, the result applies to clients whose
 /// location is unknown.
 pub(super) fn view_proximities(config: &Config, times: &ClusterTimes) -> Box<[Box<[Proximity]>]> {
-    let of_view = |view| {
-        let View::Internal(own) = view else {
-            return config
-                .clusters
-                .iter()
-                .map(|_| Proximity { distance: DistanceRank::ELSEWHERE, reaches_pods: false })
-                .collect();
-        };
-        let network = &config.cluster(own).network;
-        let proximity = |((id, cluster), distance): ((ClusterId, &ClusterConfig), u8)| {
-            let is_own = id == own;
-            let same_network = network.is_some() && *network == cluster.network;
-            let distance = if is_own { DistanceRank::OWN_CLUSTER } else { DistanceRank::new(distance) };
-            Proximity { distance, reaches_pods: same_network || is_own }
-        };
-        config.clusters_with_ids().zip(times.distance_ranks(config, own)).map(proximity).collect()
-    };
-    config.views().into_iter().map(of_view).collect()
+    let unknown = Proximity { distance: DistanceRank::ELSEWHERE, reaches_pods: false };
+    let by_view = config.views().into_iter().map(|view| match view {
+        View::External => vec![unknown; config.clusters.len()].into_boxed_slice(),
+        View::Internal(cluster) => proximities_from(cluster, config, times),
+    });
+    by_view.collect()
+}
+
+/// Returns how near each cluster is to the clients inside `client_cluster`.
+fn proximities_from(client_cluster: ClusterId, config: &Config, times: &ClusterTimes) -> Box<[Proximity]> {
+    let network = &config.cluster(client_cluster).network;
+    let ranks = times.distance_ranks(config, client_cluster);
+    let mut proximities = Vec::with_capacity(config.clusters.len());
+    for ((id, cluster), rank) in config.clusters_with_ids().zip(ranks) {
+        let is_own = id == client_cluster;
+        let same_network = network.is_some() && *network == cluster.network;
+        let distance = if is_own { DistanceRank::OWN_CLUSTER } else { DistanceRank::new(rank) };
+        proximities.push(Proximity { distance, reaches_pods: same_network || is_own });
+    }
+    proximities.into()
 }

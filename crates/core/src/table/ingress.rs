@@ -32,9 +32,10 @@ impl IngressAddresses {
     /// Recomputes the addresses for `backend` like [`new`](IngressAddresses::new), but reuses the allocated vectors.
     pub fn set(&mut self, backend: &ClusterBackend, cluster: &ClusterConfig) {
         let IngressAddresses { external, internal, undeclared } = self;
-        for list in [&mut *external, internal, undeclared] {
-            list.clear();
-        }
+        external.clear();
+        internal.clear();
+        undeclared.clear();
+
         // Most backends have a few addresses, which are compared directly. Host names can resolve to over a thousand.
         let mut seen = BTreeSet::new();
         for (n, &address) in backend.ingress.iter().enumerate() {
@@ -46,19 +47,23 @@ impl IngressAddresses {
             if is_repeated {
                 continue;
             }
-            let lists: &mut [&mut Vec<IpAddr>] = match cluster.ingress.visibility_of(address, backend.is_internal) {
-                Visibility::Everywhere => &mut [external, internal],
-                Visibility::InsideClusters => &mut [internal],
-                Visibility::Nowhere => &mut [undeclared],
-            };
-            lists.iter_mut().for_each(|list| list.push(address));
+            match cluster.ingress.visibility_of(address, backend.is_internal) {
+                Visibility::Everywhere => {
+                    external.push(address);
+                    internal.push(address);
+                }
+                Visibility::InsideClusters => internal.push(address),
+                Visibility::Nowhere => undeclared.push(address),
+            }
         }
     }
 
     /// Returns a diagnostic note for each address that answers omit because it is outside the configured ranges.
     pub(super) fn undeclared_notes(&self, cluster: ClusterId) -> impl Iterator<Item = Note> {
-        let reason = |address| Reason::UndeclaredAddress { address, is_special_purpose: is_special_purpose(address) };
-        self.undeclared.iter().map(move |address| Note::in_cluster(cluster, reason(*address)))
+        self.undeclared.iter().map(move |&address| {
+            let reason = Reason::UndeclaredAddress { address, is_special_purpose: is_special_purpose(address) };
+            Note::in_cluster(cluster, reason)
+        })
     }
 
     /// Returns a diagnostic note that explains why a cluster's load balancer or gateway has no address for external

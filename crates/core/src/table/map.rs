@@ -154,6 +154,12 @@ impl Slots {
         after.iter().chain(before)
     }
 
+    /// Returns the values of all slots that have an entry. Only the writer may call this.
+    fn entries(&self) -> impl Iterator<Item = *mut EntryHead> {
+        let values = self.cells.iter().map(|cell| cell.load(Ordering::Relaxed));
+        values.filter(|entry| !entry.is_null() && entry.addr() != REMOVED)
+    }
+
     /// Prefetches the first slot for a hash.
     fn prefetch(&self, hash: u64) {
         prefetch(&raw const self.cells[self.first_slot(hash)]);
@@ -421,16 +427,16 @@ impl MapWriter {
         }
         self.reserve_slot();
         // The slot of a removed entry can be reused, because the search above did not find the name in later slots.
-        let mut taken = false;
+        let mut was_free = false;
         for cell in self.slots().probe(hash) {
             let here = cell.load(Ordering::Relaxed);
             if here.is_null() || here.addr() == REMOVED {
-                taken = here.is_null();
+                was_free = here.is_null();
                 cell.store(entry, Ordering::Release);
                 break;
             }
         }
-        self.occupied += usize::from(taken);
+        self.occupied += usize::from(was_free);
         self.live += 1;
     }
 
@@ -464,14 +470,19 @@ impl MapWriter {
     /// Replaces the slot array by one with at least this number of slots, without removed entries. All
     /// entries must fit.
     fn resize(&mut self, slots: usize) {
+        let new = Box::into_raw(Box::new(self.rehash(slots.next_power_of_two().max(MIN_SLOTS))));
+        let old = self.shared.slots.swap(new, Ordering::AcqRel);
+        self.occupied = self.live;
+        // SAFETY: the array came from a box, and the swap made it unreachable. The new array has its entries.
+        unsafe { self.shared.collector.retire(old, |old, _| drop(Box::from_raw(old))) };
+    }
+
+    /// Returns a new array with this number of slots that has all entries.
+    fn rehash(&self, slots: usize) -> Slots {
         let old = self.slots();
-        let new = Slots::new(slots.next_power_of_two().max(MIN_SLOTS));
-        let entries = |cell: &AtomicPtr<EntryHead>| {
-            let entry = cell.load(Ordering::Relaxed);
-            (!entry.is_null() && entry.addr() != REMOVED).then_some(entry)
-        };
-        let mut ahead = old.cells.iter().filter_map(entries).skip(REHASH_PREFETCH);
-        for entry in old.cells.iter().filter_map(entries) {
+        let new = Slots::new(slots);
+        let mut ahead = old.entries().skip(REHASH_PREFETCH);
+        for entry in old.entries() {
             if let Some(ahead) = ahead.next() {
                 prefetch(untagged(ahead));
             }
@@ -481,11 +492,7 @@ impl MapWriter {
             let free = new.probe((self.hash)(key)).find(|cell| cell.load(Ordering::Relaxed).is_null());
             free.expect("there are more slots than entries").store(entry, Ordering::Relaxed);
         }
-        let new = Box::into_raw(Box::new(new));
-        let old = self.shared.slots.swap(new, Ordering::AcqRel);
-        self.occupied = self.live;
-        // SAFETY: the array came from a box, and the swap made it unreachable. The new array has its entries.
-        unsafe { self.shared.collector.retire(old, |old, _| drop(Box::from_raw(old))) };
+        new
     }
 
     /// Frees an entry once no reader can still use it.

@@ -70,7 +70,7 @@ use crate::dns::dnssec::Signatures;
 use crate::dns::zonefile::ZoneData;
 use crate::latency::ClusterTimes;
 use crate::location::{ClientTable, Proximity};
-use crate::model::{ClusterId, CookieSecrets, View};
+use crate::model::{CookieSecrets, View};
 use crate::settings::{Config, Namespaces};
 
 /// Minimum TTL in seconds. With lower values, resolvers cache too few answers.
@@ -145,11 +145,14 @@ impl AnswerTable {
             let (before, rest) = compiled.split_at_mut(n);
             rest[0].set_position(before);
         }
-        let clients = config.clusters.iter().enumerate();
-        let clients = clients.map(|(i, cluster)| (ClusterId(i as u16), &cluster.client_cidrs[..]));
+
+        let clients = config.clusters_with_ids().map(|(id, cluster)| (id, &cluster.client_cidrs[..]));
         let cluster_states = config.clusters.iter().map(ClusterState::new);
         let views = config.views();
-        let internal = |n| views.binary_search(&View::Internal(ClusterId(n as u16))).map_or(EXTERNAL, ViewIndex);
+        let internal_views = config
+            .clusters_with_ids()
+            .map(|(id, _)| views.binary_search(&View::Internal(id)).map_or(EXTERNAL, ViewIndex))
+            .collect();
         let hasher = FixedState::with_seed(seed);
         let (names, writer) = map::new(Box::new({
             let hasher = hasher.clone();
@@ -159,6 +162,7 @@ impl AnswerTable {
         let pending_registrations = pending_registrations.map(|secrets| secrets.namespaces.clone());
         let is_signed = config.zones.iter().any(|zone| zone.dnssec.is_some());
         let signatures = previous.and_then(|old| old.signatures.clone());
+
         let table = AnswerTable {
             zones: compiled.into(),
             names,
@@ -166,7 +170,7 @@ impl AnswerTable {
             seed,
             proximities: view_proximities(config, &ClusterTimes::default()),
             geo_map: ArcSwap::from_pointee(GeoMap::new(config, GeoLayer::new(), Vec::new())),
-            internal_views: (0..config.clusters.len()).map(internal).collect(),
+            internal_views,
             views: views.into(),
             clients: ClientTable::new(clients).expect("validation refuses overlapping client CIDRs"),
             explain_to: config.explain_to.as_slice().into(),

@@ -2,13 +2,12 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::{mem, ptr};
 
 use super::entry::{HostParts, flag};
 use super::{Zone, ZoneNode};
 use crate::dns::names::{MAX_NAME_LENGTH, Name};
 use crate::dns::wire::rtype;
-use crate::model::{ClusterBackend, FederatedService, Label, Note, Pod, Port, Reason, sorted_unique};
+use crate::model::{ClusterBackend, FederatedService, Label, Note, Reason, sorted_unique};
 use crate::settings::{self, ClusterConfig};
 
 /// Checker for the DNS names of a service. It adds a note for each name that answers must omit.
@@ -25,8 +24,8 @@ impl NameChecker<'_> {
     /// Groups the pods of a headless service by hostname, in sorted order, and checks each resulting DNS name. Several pods
     /// can have the same hostname, for example if the template of a Deployment sets it.
     pub fn hosts<'s>(&mut self, backend: &'s ClusterBackend, cluster: &ClusterConfig) -> Vec<HostParts<'s>> {
-        let same_hostname = |a: &Pod, b: &Pod| a.hostname == b.hostname;
-        let host = |pods: &'s [Pod]| {
+        let mut hosts = Vec::new();
+        for pods in backend.pods.chunk_by(|left, right| left.hostname == right.hostname) {
             let addresses = sorted_unique(pods.iter().flat_map(|pod| &pod.addresses).copied());
             let label = &pods[0].hostname;
             let flags = self.name_flags(&[label.as_bytes(), cluster.name.as_bytes()]);
@@ -34,9 +33,9 @@ impl NameChecker<'_> {
                 [only] => Cow::Borrowed(&*only.ports),
                 _ => pods.iter().flat_map(|pod| pod.ports.iter().cloned()).collect(),
             };
-            HostParts { label, flags, addresses, ports }
-        };
-        backend.pods.chunk_by(same_hostname).map(host).collect()
+            hosts.push(HostParts { label, flags, addresses, ports });
+        }
+        hosts
     }
 
     /// Returns the host names of the load balancers, without those in our own zones, which could form loops.
@@ -52,8 +51,11 @@ impl NameChecker<'_> {
 
     /// Reports whether the name is a host name for which the zone file answers A, AAAA or HTTPS queries.
     pub fn is_overridden_host(&self) -> bool {
-        let overrides = |node: &ZoneNode| node.replaces_service() || node.rrsets.find(rtype::HTTPS, false).is_some();
-        self.zone.has_hosts() && self.zone.node(self.owner).is_some_and(overrides)
+        if !self.zone.has_hosts() {
+            return false;
+        }
+        let Some(node) = self.zone.node(self.owner) else { return false };
+        node.replaces_service() || node.rrsets.find(rtype::HTTPS, false).is_some()
     }
 
     /// Warns if the host name is a wildcard such as `*.example.com`, and the zone file has a name such as `a.example.com`.
@@ -71,16 +73,17 @@ impl NameChecker<'_> {
     pub fn check_ports(&mut self, service: &FederatedService) {
         // `_port` and `_proto` have at most 70 octets, so most names need no check.
         let may_be_too_long = self.owner.len() + 70 > MAX_NAME_LENGTH;
-        let needs_check = |name: &Label| self.zone.has_deep_names() || may_be_too_long || name.as_bytes().len() > 62;
         let mut names: BTreeSet<(&Label, &'static str)> = BTreeSet::new();
         for backend in &service.backends {
             // Most pods share one list, which needs only one check.
-            let mut previous = ptr::null();
-            let is_new = |list: &&[Port]| mem::replace(&mut previous, list.as_ptr()) != list.as_ptr();
-            let pod_ports = backend.pods.iter().map(|pod| &*pod.ports).filter(is_new).flatten();
-            let ports = backend.ports.iter().chain(pod_ports);
-            let named = ports.filter_map(|port| Some((port.name.as_ref()?, port.protocol.label())));
-            names.extend(named.filter(|(name, _)| needs_check(name)));
+            let same_list = backend.pods.chunk_by(|left, right| left.ports.as_ptr() == right.ports.as_ptr());
+            let pod_ports = same_list.flat_map(|pods| pods[0].ports.iter());
+            for port in backend.ports.iter().chain(pod_ports) {
+                let Some(name) = &port.name else { continue };
+                if self.zone.has_deep_names() || may_be_too_long || name.as_bytes().len() > 62 {
+                    names.insert((name, port.protocol.label()));
+                }
+            }
         }
         for (name, protocol) in names {
             self.name_flags(&[format!("_{name}").as_bytes(), protocol.as_bytes()]);
@@ -96,7 +99,7 @@ impl NameChecker<'_> {
         }
         let length: usize = labels.iter().map(|label| 1 + label.len()).sum();
         if labels.iter().any(|label| label.len() > 63) || length + self.owner.len() > MAX_NAME_LENGTH {
-            let name = labels.iter().map(|l| String::from_utf8_lossy(l)).collect::<Vec<_>>().join(".");
+            let name = labels.iter().map(|label| String::from_utf8_lossy(label)).collect::<Vec<_>>().join(".");
             self.notes.push(Reason::LongName { zone: self.zone.apex.to_string(), name }.into());
             return flag::NAME_TOO_LONG;
         }
@@ -122,8 +125,10 @@ impl NameChecker<'_> {
 
     /// Returns the service's name with `labels` in front of it.
     pub fn name(&self, labels: &[&[u8]]) -> Name {
-        let owner = Name::from_wire(self.owner).expect("the owner is a valid name");
-        let child = |name: Name, label: &&[u8]| name.child(label).expect("the length was checked");
-        labels.iter().rev().fold(owner, child)
+        let mut name = Name::from_wire(self.owner).expect("the owner is a valid name");
+        for label in labels.iter().rev() {
+            name = name.child(label).expect("the length was checked");
+        }
+        name
     }
 }

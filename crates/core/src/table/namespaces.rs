@@ -55,7 +55,8 @@ impl NameWriter {
     ) {
         let set = self.sets.get_or_create(profile, host);
         let set_key = map::entry_key(set_entry);
-        let [hash, set_hash] = [key, set_key].map(|key| hash_key(&table.hasher, key));
+        let hash = hash_key(&table.hasher, key);
+        let set_hash = hash_key(&table.hasher, set_key);
         let old = self.map.get(set_hash, set_key);
         if old != Some(set_entry) {
             let entries = [old.and_then(ServiceEntry::new), ServiceEntry::new(set_entry)];
@@ -69,7 +70,9 @@ impl NameWriter {
 
     /// Removes a name from the set to which it no longer refers, and the entry of the set with its last member.
     fn leave_set(&mut self, table: &AnswerTable, set: Option<SetId>, member: u64, zone: u8) {
-        if let Some(set) = set.filter(|set| self.sets.leave(*set, member)) {
+        let Some(set) = set else { return };
+        let was_last_member = self.sets.leave(set, member);
+        if was_last_member {
             let key = NameKey { zone, name: &set.name() };
             self.map.remove(hash_key(&table.hasher, key), key);
         }

@@ -91,7 +91,8 @@ impl Publisher {
 
     /// Returns the services that were written since the last call, if any. Only `signpost publish` records them.
     pub fn take_changes(&mut self) -> Option<ChangedServices> {
-        self.changed.as_mut().map(std::mem::take).filter(|changed| *changed != ChangedServices::default())
+        let changed = std::mem::take(self.changed.as_mut()?);
+        (changed != ChangedServices::default()).then_some(changed)
     }
 
     fn record_change(&mut self, key: &FederatedKey) {
@@ -145,52 +146,57 @@ impl Publisher {
         let mut notes = service.map(|service| service.notes.clone()).unwrap_or_default();
         let mut exports = Exports::new(service, config);
         for zone in table.zones_of(key, config) {
-            let service = match zone.is_mcs() {
-                true => exports.in_mcs(&mut notes),
-                false => exports.in_federation(),
-            };
+            let service = if zone.is_mcs() { exports.in_mcs(&mut notes) } else { exports.in_federation() };
             let service = service.and_then(|service| in_zone(service, &config.zones[zone.config_index], config));
             let service = service.as_deref();
             if write_owner(name, key, zone).is_err() {
                 // Names that are too long were never added.
-                notes.extend(
-                    service.map(|_| Reason::LongName { zone: zone.apex.to_string(), name: key.to_string() }.into()),
-                );
+                if service.is_some() {
+                    notes.push(Reason::LongName { zone: zone.apex.to_string(), name: key.to_string() }.into());
+                }
                 continue;
             }
-            let member = key.as_host().zip(overrides.profile.cloned()).map(|(host, mut profile)| {
+
+            // A host name with a profile is a member of a candidate set. Its entry is stored under the name of the set.
+            let mut member = key.as_host().zip(overrides.profile.cloned());
+            if let Some((host, profile)) = &mut member {
                 let has_own_rules =
                     zone.node(name).is_some() || config.zones[zone.config_index].services.contains_key(key);
-                profile.add((zone.number, has_own_rules.then_some(host)));
-                (host, profile)
-            });
+                profile.add((zone.number, has_own_rules.then_some(*host)));
+            }
             let set_name = member.as_ref().map(|(_, profile)| names.sets.id_for(profile).name());
             let key = zone.key(name);
             let hash = hash_key(&table.hasher, key);
             names.map.prefetch(hash);
             let entry_key = set_name.as_ref().map_or(key, |name| NameKey { name, ..key });
-            match service.map(|service| compiler.compile(service, name, entry_key, zone, config, overrides)) {
-                Some(Ok(compiled)) => {
-                    let views = table.visible_in(compiled.entry);
-                    if views.is_empty() {
-                        // Names that no client sees anyway are not worth a warning.
-                        notes.extend(compiled.notes.into_iter().filter(|note| !note.category().is_omission()));
-                        names.remove(table, hash, key);
-                    } else {
-                        notes.extend(compiled.notes);
-                        match member {
-                            Some(member) => names.insert_shared(table, member, key, compiled.entry),
-                            None => names.insert(table, hash, compiled.entry, &views),
-                        }
-                    }
-                }
-                Some(Err(reason)) => {
+
+            let Some(service) = service else {
+                names.remove(table, hash, key);
+                continue;
+            };
+            let compiled = match compiler.compile(service, name, entry_key, zone, config, overrides) {
+                Ok(compiled) => compiled,
+                Err(reason) => {
                     notes.push(reason.into());
                     names.remove(table, hash, key);
+                    continue;
                 }
-                None => names.remove(table, hash, key),
+            };
+            let views = table.visible_in(compiled.entry);
+            if views.is_empty() {
+                // Names that no client sees anyway are not worth a warning.
+                notes.extend(compiled.notes.into_iter().filter(|note| !note.category().is_omission()));
+                names.remove(table, hash, key);
+                continue;
+            }
+
+            notes.extend(compiled.notes);
+            match member {
+                Some(member) => names.insert_shared(table, member, key, compiled.entry),
+                None => names.insert(table, hash, compiled.entry, &views),
             }
         }
+
         for backend in service.into_iter().flat_map(|service| &service.backends) {
             self.add_survivor(backend.cluster, key);
         }
@@ -264,11 +270,11 @@ impl Publisher {
     /// Updates the number of reasons that disable the fast path for answers, such as a cluster served from a snapshot.
     /// `before` says whether one such reason applied until this call, and `now` whether it applies afterwards.
     fn count_full_path_reason(&mut self, before: bool, now: bool) {
-        match (before, now) {
-            (false, true) => self.table.full_path_reasons.fetch_add(1, Ordering::Release),
-            (true, false) => self.table.full_path_reasons.fetch_sub(1, Ordering::Release),
-            _ => 0,
-        };
+        if now && !before {
+            self.table.full_path_reasons.fetch_add(1, Ordering::Release);
+        } else if before && !now {
+            self.table.full_path_reasons.fetch_sub(1, Ordering::Release);
+        }
     }
 
     /// Updates the load shedding of a whole cluster. This is a single write, whatever the number of services.
@@ -348,12 +354,14 @@ impl Publisher {
             return;
         }
         impairments.store(after, Ordering::Release);
-        self.changed.iter_mut().for_each(|changed| changed.all = true);
-        match (before, after) {
-            (0, 1..) => self.table.impaired_clusters.fetch_add(1, Ordering::Release),
-            (1.., 0) => self.table.impaired_clusters.fetch_sub(1, Ordering::Release),
-            _ => 0,
-        };
+        if let Some(changed) = &mut self.changed {
+            changed.all = true;
+        }
+        if before == 0 {
+            self.table.impaired_clusters.fetch_add(1, Ordering::Release);
+        } else if after == 0 {
+            self.table.impaired_clusters.fetch_sub(1, Ordering::Release);
+        }
     }
 
     /// Reserves space for this total number of services. Growing once is faster than growing repeatedly.
@@ -406,11 +414,7 @@ impl Publisher {
 
     /// Returns the names of a service or host name in all zones that can have it.
     pub fn names_of(&self, key: &FederatedKey) -> Vec<Name> {
-        let name_in = |zone| {
-            let mut wire = Vec::new();
-            write_owner(&mut wire, key, zone).ok().and_then(|()| Name::from_wire(&wire).ok())
-        };
-        self.table.zones_of(key, &self.config).filter_map(name_in).collect()
+        self.table.zones_of(key, &self.config).filter_map(|zone| owner_name(key, zone)).collect()
     }
 
     pub fn census(&self) -> &Census {
@@ -419,14 +423,17 @@ impl Publisher {
 
     /// Returns the worst state of a service or host name in its zones, or `None` if no cluster publishes it.
     pub fn name_state(&self, key: &FederatedKey) -> Option<NameState> {
-        let NameWriter { map, census, .. } = &self.names;
         let mut wire = Vec::new();
-        let state_in = |zone: &Zone| {
-            write_owner(&mut wire, key, zone).ok()?;
-            let entry = map.get(hash_key(&self.table.hasher, zone.key(&wire)), zone.key(&wire))?;
-            census.standings(ServiceEntry::new(resolve(map, entry))?).state()
-        };
-        self.table.zones_of(key, &self.config).filter_map(state_in).min()
+        self.table.zones_of(key, &self.config).filter_map(|zone| self.state_in_zone(key, zone, &mut wire)).min()
+    }
+
+    /// Returns the state of a service or host name in one zone. `wire` is a buffer for its name.
+    fn state_in_zone(&self, key: &FederatedKey, zone: &Zone, wire: &mut Vec<u8>) -> Option<NameState> {
+        let NameWriter { map, census, .. } = &self.names;
+        write_owner(wire, key, zone).ok()?;
+        let key = zone.key(wire);
+        let entry = map.get(hash_key(&self.table.hasher, key), key)?;
+        census.standings(ServiceEntry::new(resolve(map, entry))?).state()
     }
 
     /// Returns the clusters that have stopped or started serving names since the last call. The first call for a table starts
@@ -466,7 +473,8 @@ impl Publisher {
         let zone = self.table.zones_of(name, &self.config).next()?;
         let owner = self.config.zones[zone.config_index].owner_of(host)?;
         let key = zone.key(owner.as_wire());
-        self.names.sets.by_id.get(&SetId::of(self.names.map.get(hash_key(&self.table.hasher, key), key)?)?)
+        let entry = self.names.map.get(hash_key(&self.table.hasher, key), key)?;
+        self.names.sets.by_id.get(&SetId::of(entry)?)
     }
 
     /// Returns the members of the set with this key in no particular order.
@@ -489,13 +497,21 @@ impl AnswerTable {
     }
 }
 
+/// Returns the name of a service or host in a zone, or `None` if it is too long.
+fn owner_name(key: &FederatedKey, zone: &Zone) -> Option<Name> {
+    let mut wire = Vec::new();
+    write_owner(&mut wire, key, zone).ok()?;
+    Name::from_wire(&wire).ok()
+}
+
 /// Writes the name of a service or host in a zone to `wire`.
 fn write_owner(wire: &mut Vec<u8>, key: &FederatedKey, zone: &Zone) -> Result<(), NameError> {
     match key {
         FederatedKey::Service(key) => write_service_name(wire, &key.name, &key.namespace, &zone.apex),
         FederatedKey::Host(host) => {
             let owner = Name::parse(host.as_str())?.replace_suffix(&zone.host_domain, &zone.apex);
-            owner.map(|owner| owner.as_wire().clone_into(wire)).ok_or(NameError::LongName)
+            owner.ok_or(NameError::LongName)?.as_wire().clone_into(wire);
+            Ok(())
         }
     }
 }

@@ -300,9 +300,8 @@ impl PinnedTable<'_> {
     #[cold]
     #[inline(never)]
     fn has_snapshot_backend(&self, entry: ServiceEntry<'_>) -> bool {
-        let is_restored =
-            |cluster: ClusterId| self.table.cluster_states[cluster.index()].from_snapshot.load(Ordering::Relaxed);
-        entry.candidates().any(|candidate| is_restored(candidate.cluster()))
+        let states = self.cluster_states();
+        entry.candidates().any(|candidate| states[candidate.cluster().index()].from_snapshot.load(Ordering::Relaxed))
     }
 
     /// Reports whether some cluster's objects were not loaded yet when the current batch of queries began.
@@ -321,19 +320,17 @@ impl PinnedTable<'_> {
             return false;
         }
         let Ok(namespace) = std::str::from_utf8(namespace) else { return false };
-        let is_unsynced = |cluster_state: &&ClusterState| {
-            !cluster_state.synced.load(Ordering::Acquire)
-                && cluster.is_none_or(|name| cluster_state.name.as_bytes() == name)
-        };
+
         let is_pending = self.table.awaits_registrations.load(Ordering::Acquire)
             && self.table.pending_registrations.as_ref().is_some_and(|namespaces| namespaces.allows(namespace));
-        is_pending
-            || self
-                .table
-                .cluster_states
-                .iter()
-                .filter(is_unsynced)
-                .any(|cluster_state| cluster_state.namespaces.allows(namespace))
+        if is_pending {
+            return true;
+        }
+        self.table.cluster_states.iter().any(|state| {
+            !state.synced.load(Ordering::Acquire)
+                && cluster.is_none_or(|name| state.name.as_bytes() == name)
+                && state.namespaces.allows(namespace)
+        })
     }
 
     /// Returns whether a client counts as external or as inside a cluster. With [`ViewRule::BySource`], a query with an

@@ -58,10 +58,11 @@ impl<'a> ReadyPorts<'a> {
                 continue;
             }
             let unready: BTreeSet<PortName<'_>> = backend.unready_ports.iter().map(port_name).collect();
-            let ports = || backend.ports.iter().map(port_name).filter(|name| !unready.contains(name));
-            ready.inside_clusters.extend(ports());
-            if external {
-                ready.everywhere.extend(ports());
+            for port in backend.ports.iter().map(port_name).filter(|name| !unready.contains(name)) {
+                ready.inside_clusters.insert(port);
+                if external {
+                    ready.everywhere.insert(port);
+                }
             }
         }
         Some(ready)

@@ -145,11 +145,11 @@ impl AdditionalRrset {
     /// Encodes the addresses of one family. `owner` is in wire form. Returns `None` if there are no addresses.
     pub fn new(owner: &[u8], addresses: &[IpAddr], v4: bool, ttl: u32) -> Option<AdditionalRrset> {
         let mut rrset = AdditionalRrset::default();
-        for address in addresses.iter().filter(|a| a.is_ipv4() == v4).take(MAX_ADDITIONAL_ADDRESSES) {
+        for address in addresses.iter().filter(|address| address.is_ipv4() == v4).take(MAX_ADDITIONAL_ADDRESSES) {
             rrset.octets.extend_from_slice(owner);
             match address {
-                IpAddr::V4(a) => append_record(&mut rrset.octets, rtype::A, ttl, &a.octets()),
-                IpAddr::V6(a) => append_record(&mut rrset.octets, rtype::AAAA, ttl, &a.octets()),
+                IpAddr::V4(address) => append_record(&mut rrset.octets, rtype::A, ttl, &address.octets()),
+                IpAddr::V6(address) => append_record(&mut rrset.octets, rtype::AAAA, ttl, &address.octets()),
             }
             rrset.count += 1;
         }

@@ -49,7 +49,10 @@ impl SetId {
 
     /// Returns the set to which an entry refers, or `None` if the entry is no reference.
     pub fn of(entry: &[u8]) -> Option<SetId> {
-        entry.last_chunk().filter(|_| entry[1] == REFERENCE).map(|name| SetId(u64::from_be_bytes(*name)))
+        if entry[1] != REFERENCE {
+            return None;
+        }
+        entry.last_chunk().map(|name| SetId(u64::from_be_bytes(*name)))
     }
 }
 
@@ -73,7 +76,8 @@ impl CandidateSets {
     /// Removes the name with the hash `member` from a set. Returns true if this has removed the set too.
     pub fn leave(&mut self, id: SetId, member: u64) -> bool {
         let Some(set) = self.by_id.get_mut(&id) else { return false };
-        let is_last = set.members.remove(&member) && set.members.is_empty();
+        let was_member = set.members.remove(&member);
+        let is_last = was_member && set.members.is_empty();
         if is_last {
             self.by_profile.remove(&set.profile);
             self.by_id.remove(&id);

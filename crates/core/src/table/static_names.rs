@@ -27,8 +27,7 @@ pub enum NameSource {
 pub(super) fn name_sources(name: &Name, zone: &Zone, config: &Config) -> Vec<NameSource> {
     let parents = successors(name.parent(), Name::parent).take_while(|parent| parent.is_at_or_below(&zone.apex));
     let owners = [name.clone()].into_iter().chain(parents.filter_map(|parent| parent.child(b"*").ok()));
-    let source = |owner: Name| static_source(&owner, zone).or_else(|| generated_source(&owner, zone, config));
-    owners.filter_map(source).collect()
+    owners.filter_map(|owner| static_source(&owner, zone).or_else(|| generated_source(&owner, zone, config))).collect()
 }
 
 fn static_source(owner: &Name, zone: &Zone) -> Option<NameSource> {
@@ -46,9 +45,12 @@ fn generated_source(owner: &Name, zone: &Zone, config: &Config) -> Option<NameSo
     if zone.has_hosts() {
         return Some(NameSource::Generated { key: zone.service_key(zone.key(owner.as_wire()).name)?, cluster: None });
     }
+    if !zone.has_services() || zone.is_mcs() {
+        return None;
+    }
     let labels = owner.labels().take(owner.label_count() - zone.label_count());
     let labels: Option<Vec<Label>> = labels.map(|label| Label::parse(std::str::from_utf8(label).ok()?).ok()).collect();
-    let (cluster, name, namespace) = match &labels.filter(|_| zone.has_services() && !zone.is_mcs())?[..] {
+    let (cluster, name, namespace) = match &labels?[..] {
         [name, namespace] => (None, name.clone(), namespace.clone()),
         [cluster, name, namespace] => (Some(config.find_cluster(cluster)?.0), name.clone(), namespace.clone()),
         _ => return None,

@@ -20,38 +20,56 @@ pub fn backends_in_view(
     internal: bool,
     health: &dyn Fn(&ClusterBackend, IpAddr) -> Health,
 ) -> Vec<ClusterBackend> {
-    let is_failing = |backend: &ClusterBackend| {
-        backend.ingress.iter().map(|address| health(backend, *address)).min() > Some(Health::Up)
-    };
-    let select = |backends: &[ClusterBackend]| {
-        let cluster = &clusters[backends[0].cluster.index()];
-        let mut chosen: Vec<&ClusterBackend> = backends.iter().collect();
-        prefer(&mut chosen, |backend| is_in_view(backend, cluster, internal));
-        let grade = chosen.iter().map(|backend| backend.grade()).max();
-        chosen.retain(|backend| Some(backend.grade()) == grade);
-        prefer(&mut chosen, |backend| !backend.is_below_minimum);
-        // A name can move from a Service to a gateway without a gap.
-        prefer(&mut chosen, |backend| backend.is_behind_gateway());
-        if !chosen[0].is_behind_gateway() {
-            prefer(&mut chosen, |backend| !backend.ingress.is_empty() || !backend.hostnames.is_empty());
-            chosen.truncate(1);
-        }
+    let by_cluster = backends.chunk_by(|left, right| left.cluster == right.cluster);
+    by_cluster.map(|backends| choose(backends, &clusters[backends[0].cluster.index()], internal, health)).collect()
+}
+
+/// Chooses the best of one cluster's `backends` for a view. Equally good gateways are merged.
+fn choose(
+    backends: &[ClusterBackend],
+    cluster: &ClusterConfig,
+    internal: bool,
+    health: &dyn Fn(&ClusterBackend, IpAddr) -> Health,
+) -> ClusterBackend {
+    let mut chosen: Vec<&ClusterBackend> = backends.iter().collect();
+    prefer(&mut chosen, |backend| is_in_view(backend, cluster, internal));
+    let grade = chosen.iter().map(|backend| backend.grade()).max();
+    chosen.retain(|backend| Some(backend.grade()) == grade);
+    prefer(&mut chosen, |backend| !backend.is_below_minimum);
+
+    // A name can move from a Service to a gateway without a gap.
+    prefer(&mut chosen, |backend| backend.is_behind_gateway());
+    if !chosen[0].is_behind_gateway() {
+        prefer(&mut chosen, |backend| !backend.ingress.is_empty() || !backend.hostnames.is_empty());
+        chosen.truncate(1);
+    }
+
+    if internal {
+        // Clients inside clusters use private gateways while these work.
+        prefer(&mut chosen, |backend| !is_in_view(backend, cluster, false) && !is_failing(backend, health));
+    } else {
         // An internal load balancer can have an address for external clients too, but its others must stay hidden.
-        prefer(&mut chosen, |backend| !internal && !backend.is_internal);
-        prefer(&mut chosen, |backend| internal && !is_in_view(backend, cluster, false) && !is_failing(backend));
-        chosen[1..].iter().fold(chosen[0].clone(), |merged, other| merge(merged, other))
-    };
-    backends.chunk_by(|one, other| one.cluster == other.cluster).map(select).collect()
+        prefer(&mut chosen, |backend| !backend.is_internal);
+    }
+    chosen[1..].iter().fold(chosen[0].clone(), |merged, other| merge(merged, other))
+}
+
+/// Reports whether a backend has addresses, and none of them is up.
+fn is_failing(backend: &ClusterBackend, health: &dyn Fn(&ClusterBackend, IpAddr) -> Health) -> bool {
+    let best = backend.ingress.iter().map(|address| health(backend, *address)).min();
+    best > Some(Health::Up)
 }
 
 /// Reports whether a backend has an address for the clients inside clusters (`internal`) or outside.
 fn is_in_view(backend: &ClusterBackend, cluster: &ClusterConfig, internal: bool) -> bool {
     let addresses = IngressAddresses::new(backend, cluster);
     let is_unresolved = backend.ingress.is_empty() && !backend.hostnames.is_empty();
-    match internal {
-        true => !addresses.internal.is_empty() || is_unresolved || !backend.is_behind_gateway(),
-        false if backend.exposure == Exposure::ClusterOnly => false,
-        false => !addresses.external.is_empty() || is_unresolved && !backend.is_internal,
+    if internal {
+        !addresses.internal.is_empty() || is_unresolved || !backend.is_behind_gateway()
+    } else if backend.exposure == Exposure::ClusterOnly {
+        false
+    } else {
+        !addresses.external.is_empty() || is_unresolved && !backend.is_internal
     }
 }
 
@@ -62,14 +80,16 @@ fn merge(mut merged: ClusterBackend, other: &ClusterBackend) -> ClusterBackend {
     merged.is_internal |= other.is_internal;
     merged.overrides = AnnotationOverrides::or(merged.overrides, other.overrides);
     // Clients may use the address of either gateway, so only the protocols of both count.
-    let common = |own: &ServiceBinding| {
-        let same = other.bindings.iter().find(|other| (&other.scheme, other.port) == (&own.scheme, own.port))?;
-        Some(ServiceBinding { alpn: own.alpn.intersection(same.alpn), ..own.clone() })
-    };
-    merged.bindings = merged.bindings.iter().filter_map(common).collect();
+    merged.bindings = merged.bindings.iter().filter_map(|binding| common_binding(binding, &other.bindings)).collect();
     if let Some((origin, HostOrigin { routes, gateways, .. })) = merged.origin.as_mut().zip(other.origin.as_deref()) {
         origin.routes = sorted_unique(origin.routes.iter().chain(routes).cloned());
         origin.gateways = sorted_unique(origin.gateways.iter().chain(gateways).cloned());
     }
     merged
+}
+
+/// Returns `binding` with the protocols that it shares with the one of `others` that has the same scheme and port.
+fn common_binding(binding: &ServiceBinding, others: &[ServiceBinding]) -> Option<ServiceBinding> {
+    let same = others.iter().find(|other| other.scheme == binding.scheme && other.port == binding.port)?;
+    Some(ServiceBinding { alpn: binding.alpn.intersection(same.alpn), ..binding.clone() })
 }

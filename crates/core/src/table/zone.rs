@@ -182,10 +182,9 @@ impl Zone {
             Schema::Mcs => {
                 let mut parent = new_zone(ZoneSchema::McsParent, &config.name);
                 // Validation limits the length of the zone's name accordingly.
-                let child = |label| config.name.child(label).expect("the zone's name leaves space for the label");
-                let services = child(SVC);
+                let services = config.name.child(SVC).expect("the zone's name leaves space for the label");
                 parent.nodes.entry(services.as_wire().into()).or_default();
-                let version = child(DNS_VERSION);
+                let version = config.name.child(DNS_VERSION).expect("the zone's name leaves space for the label");
                 if !parent.has_rrsets(&version) {
                     let rdatas = vec![SCHEMA_VERSION.to_vec()];
                     let rrset = RrSet { rtype: rtype::TXT, ttl: SCHEMA_VERSION_TTL, rdatas };
@@ -276,22 +275,26 @@ impl Zone {
             let omitted = builder.add(rrset.rtype, rrset.ttl, rdatas, &additional);
             debug_assert_eq!(omitted, 0, "the zone file parser rejects RRsets that exceed a message");
             if rrset.rtype == rtype::NS && *owner != self.name {
-                let below = |target: &Name| target.is_at_or_below(owner);
-                kind = NodeKind::ZoneCut { mandatory_glue: target_names(rrset).iter().any(below) };
+                let mandatory_glue = target_names(rrset).iter().any(|target| target.is_at_or_below(owner));
+                kind = NodeKind::ZoneCut { mandatory_glue };
             } else if rrset.rtype == rtype::DNAME {
                 kind = NodeKind::Dname;
             }
         }
+
         let depth = owner.label_count() - self.label_count;
         let wildcard = owner.labels().next() == Some(b"*") && depth > 0;
-        self.has_wildcards |= wildcard;
-        self.wildcard_types.extend(rrsets.iter().filter(|_| wildcard).map(|rrset| rrset.rtype));
-        self.has_synthesized_names |= wildcard;
+        if wildcard {
+            self.has_wildcards = true;
+            self.has_synthesized_names = true;
+            self.wildcard_types.extend(rrsets.iter().map(|rrset| rrset.rtype));
+        }
         self.has_deep_names |= depth >= 2 || kind != NodeKind::Plain;
         let node = self.nodes.entry(owner.as_wire().into()).or_default();
         node.rrsets = builder.finish();
         node.kind = kind;
         node.replaces_service = rrsets.iter().any(|rrset| replaces_service(rrset.rtype));
+
         // All names above an existing name exist (RFC 8020).
         let mut name = owner.clone();
         let mut is_parent = true;
@@ -371,14 +374,25 @@ impl Zone {
         let nested =
             Vec::from_iter(before.iter().map(|zone| &zone.apex).filter(|apex| apex.is_at_or_below(&self.apex)));
         self.is_innermost = nested.is_empty();
-        let is_shallow = |name: &Name| name.label_count() <= self.label_count + 1;
-        // Queries for names in a nested zone go to that zone, so its delegation overrides nothing here.
-        let is_harmless = |name: Name, node: &ZoneNode| {
-            is_shallow(&name) && node.kind == NodeKind::Plain || nested.iter().any(|apex| name.is_at_or_below(apex))
-        };
         self.allows_fast_path = self.schema == ZoneSchema::Federation
-            && nested.iter().copied().all(is_shallow)
-            && self.nodes.iter().all(|(wire, node)| Name::from_wire(wire).is_ok_and(|name| is_harmless(name, node)));
+            && nested.iter().all(|apex| self.is_above_services(apex))
+            && self.nodes.iter().all(|(wire, node)| self.leaves_services_alone(wire, node, &nested));
+    }
+
+    /// Reports whether `name` has fewer labels than `SERVICE.NAMESPACE.ZONE`.
+    fn is_above_services(&self, name: &Name) -> bool {
+        name.label_count() <= self.label_count + 1
+    }
+
+    /// Reports whether the `node` at the name `wire` cannot override or occlude a service. `nested` has the apexes of the
+    /// zones below this one.
+    fn leaves_services_alone(&self, wire: &[u8], node: &ZoneNode, nested: &[&Name]) -> bool {
+        let Ok(name) = Name::from_wire(wire) else { return false };
+        if self.is_above_services(&name) && node.kind == NodeKind::Plain {
+            return true;
+        }
+        // Queries for names in a nested zone go to that zone, so its delegation overrides nothing here.
+        nested.iter().any(|apex| name.is_at_or_below(apex))
     }
 
     /// Reports whether a query for `SERVICE.NAMESPACE.ZONE` can be answered without searching the zone file or other zones.
@@ -463,7 +477,7 @@ impl Zone {
             return false;
         }
         let mut next = Some(name.clone());
-        while let Some(current) = next.filter(|n| n.is_at_or_below(&self.apex)) {
+        while let Some(current) = next.filter(|ancestor| ancestor.is_at_or_below(&self.apex)) {
             let kind = self.nodes.get(current.as_wire()).map_or(NodeKind::Plain, |node| node.kind);
             match kind {
                 NodeKind::ZoneCut { .. } => return true,
@@ -522,7 +536,9 @@ fn additional_addresses(rrset: &RrSet, data: &ZoneData) -> Vec<AdditionalRrset> 
         for (rtype, v4) in [(rtype::A, true), (rtype::AAAA, false)] {
             let Some(rrset) = data.set(&target, rtype) else { continue };
             let addresses: Vec<IpAddr> = rrset.rdatas.iter().filter_map(|rdata| parse_address(rdata)).collect();
-            additional.extend(AdditionalRrset::new(target.as_wire(), &addresses, v4, rrset.ttl));
+            if let Some(encoded) = AdditionalRrset::new(target.as_wire(), &addresses, v4, rrset.ttl) {
+                additional.push(encoded);
+            }
         }
     }
     additional

@@ -92,9 +92,9 @@ impl Place {
     pub const OCTETS: usize = 5;
 
     pub(super) fn to_octets(self) -> [u8; Place::OCTETS] {
-        let [a, b] = self.weight.to_le_bytes();
-        let [c, d] = self.group.to_le_bytes();
-        [a, b, c, d, self.flags]
+        let [weight_low, weight_high] = self.weight.to_le_bytes();
+        let [group_low, group_high] = self.group.to_le_bytes();
+        [weight_low, weight_high, group_low, group_high, self.flags]
     }
 }
 
@@ -145,6 +145,14 @@ impl PerFamily {
     #[inline]
     pub fn has(self, v4: bool) -> bool {
         if v4 { self.ipv4 } else { self.ipv6 }
+    }
+
+    pub(in crate::table) fn set(&mut self, v4: bool, value: bool) {
+        if v4 {
+            self.ipv4 = value;
+        } else {
+            self.ipv6 = value;
+        }
     }
 
     /// Returns IPv4 in bit 0 and IPv6 in bit 1.
@@ -218,9 +226,12 @@ impl CandidateEntry {
 
     #[cold]
     pub fn health(self) -> IngressHealth {
-        let [flags, ipv4, ipv6] = [self.fields[HEALTH_AT], self.fields[HEALTH_AT + 1], self.fields[HEALTH_AT + 2]];
-        let port_up = PerFamily::from_bits(flags >> ingress_flag::PORT_UP_SHIFT);
-        IngressHealth { down: PerFamily::from_bits(flags), suspect: [ipv4, ipv6], port_up }
+        let flags = self.fields[HEALTH_AT];
+        IngressHealth {
+            down: PerFamily::from_bits(flags),
+            suspect: [self.fields[HEALTH_AT + 1], self.fields[HEALTH_AT + 2]],
+            port_up: PerFamily::from_bits(flags >> ingress_flag::PORT_UP_SHIFT),
+        }
     }
 
     /// Reports whether the candidate has ingress addresses, and all of them are down.
@@ -246,9 +257,13 @@ impl CandidateEntry {
 
     /// Returns the candidate with an encoded [`Place`] instead of its own.
     #[inline]
-    pub fn with_place(mut self, [a, b, c, d, flags]: [u8; Place::OCTETS]) -> CandidateEntry {
-        let fields = &mut self.fields;
-        (fields[2], fields[3], fields[GROUP_AT], fields[GROUP_AT + 1], fields[GROUP_AT + 3]) = (a, b, c, d, flags);
+    pub fn with_place(mut self, place: [u8; Place::OCTETS]) -> CandidateEntry {
+        let [weight_low, weight_high, group_low, group_high, routing_flags] = place;
+        self.fields[2] = weight_low;
+        self.fields[3] = weight_high;
+        self.fields[GROUP_AT] = group_low;
+        self.fields[GROUP_AT + 1] = group_high;
+        self.fields[GROUP_AT + 3] = routing_flags;
         self
     }
 
@@ -265,7 +280,8 @@ impl CandidateEntry {
         let fields = &mut self.fields;
         fields[4] &= !(flag::READY | flag::PODS);
         fields[HEALTH_AT] = fields[HEALTH_AT] & !(0b11 << ingress_flag::PORT_UP_SHIFT) | down;
-        (fields[HEALTH_AT + 1], fields[HEALTH_AT + 2]) = (0, 0);
+        // No address is merely suspect.
+        fields[HEALTH_AT + 1..GROUP_AT].fill(0);
         fields[GROUP_AT + 3] &= !routing_flag::HAS_ENDPOINTS;
         self
     }
@@ -303,33 +319,33 @@ impl CandidateEntry {
     /// addresses are stored in this order.
     #[inline]
     pub(super) fn counts(self) -> [u32; 4] {
-        let f = self.fields;
-        [f[6], f[8], f[7], f[9]].map(u32::from)
+        let fields = self.fields;
+        [fields[6], fields[8], fields[7], fields[9]].map(u32::from)
     }
 
     #[inline]
     pub fn ingress(self) -> AddressSpans {
-        let [i4, c4, i6, _] = self.counts();
+        let [ingress_v4, cluster_v4, ingress_v6, _] = self.counts();
         let at = self.addresses_at();
         AddressSpans {
-            v4: AddressSpan { offset: at, count: i4 },
-            v6: AddressSpan { offset: at + 4 * (i4 + c4), count: i6 },
+            v4: AddressSpan { offset: at, count: ingress_v4 },
+            v6: AddressSpan { offset: at + 4 * (ingress_v4 + cluster_v4), count: ingress_v6 },
         }
     }
 
     #[inline]
     pub fn cluster_ips(self) -> AddressSpans {
-        let [i4, c4, i6, c6] = self.counts();
+        let [ingress_v4, cluster_v4, ingress_v6, cluster_v6] = self.counts();
         let at = self.addresses_at();
         AddressSpans {
-            v4: AddressSpan { offset: at + 4 * i4, count: c4 },
-            v6: AddressSpan { offset: at + 4 * (i4 + c4) + 16 * i6, count: c6 },
+            v4: AddressSpan { offset: at + 4 * ingress_v4, count: cluster_v4 },
+            v6: AddressSpan { offset: at + 4 * (ingress_v4 + cluster_v4) + 16 * ingress_v6, count: cluster_v6 },
         }
     }
 
     /// Returns the offset of the candidate's pod list within the service's encoded entry. Valid if [`flag::PODS`] is set.
     pub fn pods_at(self) -> u32 {
-        let [i4, c4, i6, c6] = self.counts();
-        self.addresses_at() + 4 * (i4 + c4) + 16 * (i6 + c6)
+        let [ingress_v4, cluster_v4, ingress_v6, cluster_v6] = self.counts();
+        self.addresses_at() + 4 * (ingress_v4 + cluster_v4) + 16 * (ingress_v6 + cluster_v6)
     }
 }

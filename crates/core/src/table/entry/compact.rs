@@ -17,9 +17,9 @@ impl ServiceEntry<'_> {
     /// Writes this entry of the general layout to `compact` in a form for the fast path. Returns false if there is none.
     pub(super) fn write_compact(self, compact: &mut Vec<u8>) -> bool {
         let Some(group) = self.compact_group() else { return false };
-        let members = self.candidates().filter(move |c| c.group() == group);
+        let members = self.members_of(group);
         compact.clear();
-        if members.clone().any(|c| c.has_routing_flag(routing_flag::SHARE)) {
+        if members.clone().any(|member| member.has_routing_flag(routing_flag::SHARE)) {
             return self.write_share_entries(members, compact);
         }
         let has_failures = has_failures(members.clone());
@@ -33,6 +33,10 @@ impl ServiceEntry<'_> {
         true
     }
 
+    fn members_of(self, group: u16) -> impl Iterator<Item = CandidateEntry> + Clone {
+        self.candidates().filter(move |candidate| candidate.group() == group)
+    }
+
     /// Writes this entry, followed by one for each of `members` that can be drawn. Returns false if load changes their shares.
     fn write_share_entries(self, members: impl Iterator<Item = CandidateEntry> + Clone, octets: &mut Vec<u8>) -> bool {
         octets.extend_from_slice(self.0);
@@ -44,74 +48,86 @@ impl ServiceEntry<'_> {
         }
         octets.extend_from_slice(shares.as_flattened().as_flattened());
         octets.push(shares.len() as u8);
-        octets.len() <= usize::from(u16::MAX) && members.into_iter().all(|c| c.shedding() == Shedding::default())
+        octets.len() <= usize::from(u16::MAX)
+            && members.into_iter().all(|member| member.shedding() == Shedding::default())
     }
 
     /// Appends an entry of the compact layout that has only `members`, which must be uniform.
     fn append_compact(self, members: impl Iterator<Item = CandidateEntry> + Clone, compact: &mut Vec<u8>) {
-        let members = || members.clone();
         let start = compact.len();
-        let first = members().find(works).or_else(|| members().next()).expect("the group has a member");
+        let model = model_member(members.clone()).expect("the group has a member");
         compact.extend_from_slice(&self.0[..name_end(self.0)]);
         compact[start + 1] = UNIFORM_SERVICE;
-        compact[start + 2..start + 4].copy_from_slice(&(members().count() as u16).to_le_bytes());
-        compact.extend_from_slice(&first.weight().to_le_bytes());
-        members().for_each(|c| compact.extend_from_slice(&c.cluster().0.to_le_bytes()));
-        // The members have one port list, which precedes all their addresses.
-        let end = if first.is_behind_gateway() {
+        compact[start + 2..start + 4].copy_from_slice(&(members.clone().count() as u16).to_le_bytes());
+        compact.extend_from_slice(&model.weight().to_le_bytes());
+        for member in members.clone() {
+            compact.extend_from_slice(&member.cluster().0.to_le_bytes());
+        }
+
+        // The members have one port list, which precedes all their addresses. Those of gateways are copied with it.
+        let copied_end = if model.is_behind_gateway() {
             compact[start + 1] |= WITH_GATEWAYS;
-            let spans = members().map(|c| [GatewaySpans::new(c).0.to_le_bytes(); 2]);
-            spans.for_each(|spans| compact.extend_from_slice(spans.as_flattened()));
+            for member in members.clone() {
+                // The spans take the places of both the ingress address and the clusterIP.
+                let spans = GatewaySpans::new(member).0.to_le_bytes();
+                compact.extend_from_slice([spans; 2].as_flattened());
+            }
             self.0.len()
         } else {
-            members().for_each(|c| compact.extend_from_slice(&self.0[c.addresses_at() as usize..][..8]));
-            members().next().unwrap_or(first).addresses_at() as usize
+            for member in members.clone() {
+                compact.extend_from_slice(&self.0[member.addresses_at() as usize..][..8]);
+            }
+            members.clone().next().unwrap_or(model).addresses_at() as usize
         };
-        let failure = |c: CandidateEntry| match works(&first) {
-            true if c.is_out_of_service() => UNREADY,
-            true if c.is_down() => INGRESS_DOWN,
-            true | false => 0,
-        };
-        let flags = append_compact_states(compact, members().map(|c| c.state().to_bits() | failure(c)));
+
+        let flags = append_compact_states(compact, members.map(|member| compact_state(member, model)));
         compact[start + 1] |= flags;
-        compact.extend_from_slice(&self.0[first.ports_at() as usize..end]);
+        compact.extend_from_slice(&self.0[model.ports_at() as usize..copied_end]);
     }
 
     /// Returns the group that is active for all clients, if it is [uniform](ServiceEntry::is_uniform) apart from readiness,
     /// or has [uniform gateways](ServiceEntry::has_uniform_gateways).
     fn compact_group(self) -> Option<u16> {
-        let needs_full_path = |c: CandidateEntry| {
-            c.has(flag::IMPORT) || c.has_routing_flag(routing_flag::OVERRIDDEN | routing_flag::CLIENT_RULES)
-        };
         if self.0[1] & !WITH_GROUPS != SERVICE || self.candidates().any(needs_full_path) {
             return None;
         }
+
         // If this group is uniform, one of its clusters works. It is then at the top of the ladder in every view.
-        let may_work = |c: &CandidateEntry| !self.has_groups() || !c.is_out_of_service();
-        let group = self.candidates().filter(may_work).map(CandidateEntry::group).min().filter(|g| *g != UNLISTED)?;
-        let members = || self.candidates().filter(move |c| c.group() == group);
-        let weight = |c: CandidateEntry| if c.has_routing_flag(routing_flag::SHARE) { None } else { Some(c.weight()) };
-        let common = |c: CandidateEntry| (c.ports_at(), c.counts().map(|count| count > 0));
-        let first = members().find(works).or_else(|| members().next())?;
-        let is_uniform = members().all(|c| {
-            let is_omitted = works(&first) && c.is_out_of_service();
-            let verdicts = if works(&first) && c.is_down() { ingress_flag::VERDICTS } else { 0 };
-            let suspects = &c.fields[HEALTH_AT + 1..GROUP_AT];
-            let has_simple_addresses = match (c.fields[HEALTH_AT] & !verdicts, suspects, c.counts()) {
-                (0, [0, 0], [1, 1, 0, 0]) => true,
-                (ingress_flag::GATEWAY, [0, 0], [ipv4, 0, ipv6, 0]) => {
-                    ipv4 + ipv6 > 0 && self.0.len() <= usize::from(u16::MAX)
-                }
-                _ => false,
-            };
-            let is_like_first = weight(c) == weight(first) && !c.has_routing_flag(BELOW_FIRST_STEP);
-            let has_simple_routing = (is_omitted || is_like_first)
-                && !c.has_routing_flag(routing_flag::FIXED)
-                && (c.drain_share() == 0 || !self.has_groups());
-            let has_simple_flags = c.flags() & !(flag::OVERLOADED | flag::READY) == flag::EXPOSED;
-            has_simple_addresses && has_simple_routing && has_simple_flags && common(c) == common(first)
-        });
-        (is_uniform && members().count() <= MAX_UNIFORM_CANDIDATES).then_some(group)
+        let may_work = self.candidates().filter(|candidate| !self.has_groups() || !candidate.is_out_of_service());
+        let group = may_work.map(CandidateEntry::group).min()?;
+        if group == UNLISTED {
+            return None;
+        }
+
+        let members = self.members_of(group);
+        let model = model_member(members.clone())?;
+        let is_uniform = members.clone().all(|member| self.fits_compact_layout(member, model));
+        (is_uniform && members.count() <= MAX_UNIFORM_CANDIDATES).then_some(group)
+    }
+
+    /// Reports whether the compact layout can store `member` together with the [`model_member`] of its group.
+    fn fits_compact_layout(self, member: CandidateEntry, model: CandidateEntry) -> bool {
+        // While another member works, the state of a member can say that it is down or out of service.
+        let is_omitted = works(&model) && member.is_out_of_service();
+        let stored_verdicts = if works(&model) && member.is_down() { ingress_flag::VERDICTS } else { 0 };
+
+        let ingress_flags = member.fields[HEALTH_AT] & !stored_verdicts;
+        let suspects = &member.fields[HEALTH_AT + 1..GROUP_AT];
+        let has_simple_addresses = match (ingress_flags, suspects, member.counts()) {
+            (0, [0, 0], [1, 1, 0, 0]) => true,
+            (ingress_flag::GATEWAY, [0, 0], [ipv4, 0, ipv6, 0]) => {
+                ipv4 + ipv6 > 0 && self.0.len() <= usize::from(u16::MAX)
+            }
+            _ => false,
+        };
+        let is_like_model = plain_weight(member) == plain_weight(model) && !member.has_routing_flag(BELOW_FIRST_STEP);
+        let has_simple_routing = (is_omitted || is_like_model)
+            && !member.has_routing_flag(routing_flag::FIXED)
+            && (member.drain_share() == 0 || !self.has_groups());
+        let has_simple_flags = member.flags() & !(flag::OVERLOADED | flag::READY) == flag::EXPOSED;
+        let has_same_ports = member.ports_at() == model.ports_at();
+        let has_same_families = member.counts().map(|count| count > 0) == model.counts().map(|count| count > 0);
+        has_simple_addresses && has_simple_routing && has_simple_flags && has_same_ports && has_same_families
     }
 
     /// Copies this entry to `octets`, letting `change` update the readiness and load shedding of each cluster.
@@ -120,40 +136,78 @@ impl ServiceEntry<'_> {
         octets: &mut Vec<u8>,
         change: impl Fn(ClusterId, &mut RuntimeState),
     ) {
-        let changed_state = |candidate: CandidateEntry| {
-            let mut state = candidate.state();
-            // An import is no backend of the cluster.
-            if !candidate.has(flag::IMPORT) {
-                change(candidate.cluster(), &mut state);
-            }
-            state
-        };
         octets.clear();
         if self.is_compact() && !self.has_groups() {
             octets.extend_from_slice(&self.0[..self.compact_states_at()]);
             octets[1] &= !(WITH_STATES | WITH_UNREADY);
-            let flags = append_compact_states(octets, self.candidates().map(|c| changed_state(c).to_bits()));
+            let states = self.candidates().map(|candidate| changed_state(candidate, &change).to_bits());
+            let flags = append_compact_states(octets, states);
             octets[1] |= flags;
             octets.extend_from_slice(&self.0[self.uniform_ports().offset..]);
             return;
         }
+
+        // Copy only the general layout, because the parts for the fast path are derived from it.
         let entry = self.complete();
-        let first_share = entry.has_share_entries().then(|| entry.share_entry(entry.share_entries()[0]));
-        octets.extend_from_slice(&entry.0[..entry.0.len() - first_share.map_or(0, |rest| rest.0.len())]);
+        let mut general_length = entry.0.len();
+        if entry.has_share_entries() {
+            general_length -= entry.share_entry(entry.share_entries()[0]).0.len();
+        }
+        octets.extend_from_slice(&entry.0[..general_length]);
         octets[1] &= !WITH_SHARE_ENTRIES;
         let fields = octets[entry.candidates_at()..].chunks_exact_mut(CANDIDATE_OCTETS);
         for (candidate, fields) in entry.candidates().zip(fields) {
-            let RuntimeState { ready, shedding: Shedding { fraction, overloaded } } = changed_state(candidate);
+            let RuntimeState { ready, shedding: Shedding { fraction, overloaded } } = changed_state(candidate, &change);
             let mut flags = candidate.flags() & !(flag::READY | flag::OVERLOADED);
             flags |= if ready { flag::READY } else { 0 };
             flags |= if overloaded { flag::OVERLOADED } else { 0 };
             fields[4..6].copy_from_slice(&[flags, fraction]);
         }
+
         // Another group may be active now.
         let mut compact = Vec::new();
         if ServiceEntry(octets).write_compact(&mut compact) {
             *octets = compact;
         }
+    }
+}
+
+/// Returns the state of a candidate after `change`.
+fn changed_state(candidate: CandidateEntry, change: &impl Fn(ClusterId, &mut RuntimeState)) -> RuntimeState {
+    let mut state = candidate.state();
+    // An import is no backend of the cluster.
+    if !candidate.has(flag::IMPORT) {
+        change(candidate.cluster(), &mut state);
+    }
+    state
+}
+
+/// Reports whether the candidate keeps its whole entry from the fast path.
+fn needs_full_path(candidate: CandidateEntry) -> bool {
+    candidate.has(flag::IMPORT) || candidate.has_routing_flag(routing_flag::OVERRIDDEN | routing_flag::CLIENT_RULES)
+}
+
+/// Returns the member whose weight and ports the compact layout stores for all: the first that works, or else the first.
+fn model_member(mut members: impl Iterator<Item = CandidateEntry> + Clone) -> Option<CandidateEntry> {
+    members.clone().find(works).or_else(|| members.next())
+}
+
+/// Returns the weight of a candidate, or `None` if that is a share. Shares may differ, because each gets its own entry.
+fn plain_weight(candidate: CandidateEntry) -> Option<u16> {
+    if candidate.has_routing_flag(routing_flag::SHARE) { None } else { Some(candidate.weight()) }
+}
+
+/// Returns the state that the compact layout stores for `member`. A failure is only marked if the [`model_member`] works.
+fn compact_state(member: CandidateEntry, model: CandidateEntry) -> u16 {
+    let state = member.state().to_bits();
+    if !works(&model) {
+        state
+    } else if member.is_out_of_service() {
+        state | UNREADY
+    } else if member.is_down() {
+        state | INGRESS_DOWN
+    } else {
+        state
     }
 }
 
@@ -165,7 +219,8 @@ fn works(candidate: &CandidateEntry) -> bool {
 /// Reports whether `members` differ in more than the compact layout stores, so that the complete entry must follow it.
 fn has_failures(mut members: impl Iterator<Item = CandidateEntry> + Clone) -> bool {
     let weight = members.clone().next().map(CandidateEntry::weight);
-    members.any(|c| c.is_down() || c.has_routing_flag(BELOW_FIRST_STEP) || Some(c.weight()) != weight)
+    members
+        .any(|member| member.is_down() || member.has_routing_flag(BELOW_FIRST_STEP) || Some(member.weight()) != weight)
 }
 
 /// Appends readiness and load shedding of each cluster to a compact entry, unless all are ready and shed no load. Returns

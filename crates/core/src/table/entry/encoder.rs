@@ -121,33 +121,39 @@ impl Encoder {
         let mut host_ports: Vec<u32> = Vec::with_capacity(parts.hosts.len());
         for (n, host) in parts.hosts.iter().enumerate() {
             // Most pods share one list in memory.
-            let same = n.checked_sub(1).filter(|before| std::ptr::eq(&*parts.hosts[*before].ports, &*host.ports));
-            let at = same.map_or_else(|| self.append_ports(&host.ports, &[], false), |before| host_ports[before]);
+            let repeats_list = n > 0 && std::ptr::eq(&*parts.hosts[n - 1].ports, &*host.ports);
+            let at = if repeats_list { host_ports[n - 1] } else { self.append_ports(&host.ports, &[], false) };
             host_ports.push(at);
         }
+
         if !parts.aliases.is_empty() {
             let before = self.octets.len();
-            parts.aliases.iter().for_each(|name| self.octets.extend_from_slice(name.as_wire()));
+            for alias in parts.aliases {
+                self.octets.extend_from_slice(alias.as_wire());
+            }
             let length = (self.octets.len() - before) as u16;
             self.octets.extend_from_slice(&length.to_le_bytes());
         }
         let at = self.octets.len() as u32;
         // Same order as in `CandidateEntry::counts`.
-        let counts =
-            [true, false].map(|v4| [parts.ingress, parts.cluster_ips].map(|list| self.append_family(list, v4)));
-        let [[i4, c4], [i6, c6]] = counts;
+        let ingress_v4 = self.append_family(parts.ingress, true);
+        let cluster_v4 = self.append_family(parts.cluster_ips, true);
+        let ingress_v6 = self.append_family(parts.ingress, false);
+        let cluster_v6 = self.append_family(parts.cluster_ips, false);
         let mut flags = parts.flags;
         if !parts.hosts.is_empty() {
             flags |= flag::PODS;
             self.append_pods(parts, &host_ports);
         }
+
+        // Fill in the fixed-size fields, for which `begin` has reserved space.
         let start = ServiceEntry(&self.octets).candidates_at() + self.next * CANDIDATE_OCTETS;
         let fields = &mut self.octets[start..start + CANDIDATE_OCTETS];
         fields[..2].copy_from_slice(&parts.cluster.0.to_le_bytes());
         fields[2..4].copy_from_slice(&parts.place.weight.to_le_bytes());
         let Shedding { fraction, overloaded } = parts.shedding;
         flags |= if overloaded { flag::OVERLOADED } else { 0 };
-        fields[4..PORTS_AT].copy_from_slice(&[flags, fraction, i4, i6, c4, c6]);
+        fields[4..PORTS_AT].copy_from_slice(&[flags, fraction, ingress_v4, ingress_v6, cluster_v4, cluster_v6]);
         fields[PORTS_AT..ADDRESSES_AT].copy_from_slice(&ports.to_le_bytes());
         fields[ADDRESSES_AT..HEALTH_AT].copy_from_slice(&at.to_le_bytes());
         let IngressHealth { down, suspect: [suspect4, suspect6], port_up } = parts.health;
@@ -162,9 +168,10 @@ impl Encoder {
         fields[GROUP_AT..].copy_from_slice(&[low, high, parts.drain_share, parts.place.flags]);
         fields[HEALTH_AT..GROUP_AT].copy_from_slice(&[
             down.to_bits() | clients | aliases | gateway | port_up.to_bits() << ingress_flag::PORT_UP_SHIFT,
-            suspect4.min(i4),
-            suspect6.min(i6),
+            suspect4.min(ingress_v4),
+            suspect6.min(ingress_v6),
         ]);
+
         for (rule, place) in self.client_rules.iter_mut().zip(parts.other_places) {
             rule.extend_from_slice(&place.to_octets());
         }
@@ -173,7 +180,7 @@ impl Encoder {
 
     /// Appends the addresses of a family and returns their number.
     fn append_family(&mut self, list: &[IpAddr], v4: bool) -> u8 {
-        let addresses = list.iter().filter(|a| a.is_ipv4() == v4).take(MAX_CANDIDATE_ADDRESSES);
+        let addresses = list.iter().filter(|address| address.is_ipv4() == v4).take(MAX_CANDIDATE_ADDRESSES);
         let mut count = 0;
         for address in addresses {
             append_address(&mut self.octets, address);
@@ -185,12 +192,15 @@ impl Encoder {
     fn append_pods(&mut self, parts: &CandidateParts<'_>, host_ports: &[u32]) {
         let hosts = parts.hosts;
         let all = parts.pod_addresses;
-        let v4 = all.iter().filter(|a| a.is_ipv4()).count();
+        let v4 = all.iter().filter(|address| address.is_ipv4()).count();
         for count in [v4, all.len() - v4, hosts.len()] {
             self.octets.extend_from_slice(&(count as u32).to_le_bytes());
         }
         // Sorted addresses: IPv4 comes before IPv6.
-        all.iter().for_each(|address| append_address(&mut self.octets, address));
+        for address in all {
+            append_address(&mut self.octets, address);
+        }
+
         let index = self.octets.len();
         self.octets.resize(index + 4 * hosts.len(), 0);
         for (n, (host, ports)) in hosts.iter().zip(host_ports).enumerate() {
@@ -199,14 +209,14 @@ impl Encoder {
             self.octets.push(host.label.as_bytes().len() as u8);
             self.octets.extend_from_slice(host.label.as_bytes());
             self.octets.push(host.flags);
-            let max_addresses = usize::from(u16::MAX);
-            let families =
-                [true, false].map(|v4| host.addresses.iter().filter(move |a| a.is_ipv4() == v4).take(max_addresses));
-            for family in families.clone() {
-                self.octets.extend_from_slice(&(family.count() as u16).to_le_bytes());
-            }
+            let ipv4 = host.addresses.iter().filter(|address| address.is_ipv4()).take(usize::from(u16::MAX));
+            let ipv6 = host.addresses.iter().filter(|address| address.is_ipv6()).take(usize::from(u16::MAX));
+            self.octets.extend_from_slice(&(ipv4.clone().count() as u16).to_le_bytes());
+            self.octets.extend_from_slice(&(ipv6.clone().count() as u16).to_le_bytes());
             self.octets.extend_from_slice(&ports.to_le_bytes());
-            families.into_iter().flatten().for_each(|address| append_address(&mut self.octets, address));
+            for address in ipv4.chain(ipv6) {
+                append_address(&mut self.octets, address);
+            }
         }
     }
 
@@ -229,6 +239,8 @@ impl Encoder {
         if !bindings.is_empty() {
             append_bindings(&mut self.octets, bindings);
         }
+
+        // Take the new list back if an equal one precedes it.
         let (before, list) = self.octets.split_at(at);
         let known = self.port_lists.iter().find(|&&(at, length)| before[at..at + length] == *list);
         if let Some(&(known, _)) = known {
@@ -249,9 +261,11 @@ impl Encoder {
         let first_group = entry.candidates().next().map(CandidateEntry::group).filter(|group| *group != UNLISTED);
         let has_client_rules = !self.client_rules.is_empty() && self.candidates > 0;
         let has_groups = has_client_rules
-            || entry.candidates().any(|c| {
-                Some(c.group()) != first_group || c.has_routing_flag(routing_flag::SHARE | routing_flag::LAST_RESORT)
+            || entry.candidates().any(|candidate| {
+                Some(candidate.group()) != first_group
+                    || candidate.has_routing_flag(routing_flag::SHARE | routing_flag::LAST_RESORT)
             });
+
         let routing_flags_at = entry.candidates_at() + GROUP_AT + 3;
         if is_overridden && self.candidates > 0 {
             self.octets[routing_flags_at] |= routing_flag::OVERRIDDEN;
@@ -263,13 +277,15 @@ impl Encoder {
         }
         self.octets[1] |= if has_groups { WITH_GROUPS } else { 0 };
         self.octets[1] |= if shares_addresses { SERVICE_WITH_SHARED_ADDRESSES } else { 0 };
-        if ServiceEntry(&self.octets).write_compact(&mut self.compact) { &self.compact } else { &self.octets }
+
+        let is_compact = ServiceEntry(&self.octets).write_compact(&mut self.compact);
+        if is_compact { &self.compact } else { &self.octets }
     }
 }
 
 fn append_address(octets: &mut Vec<u8>, address: &IpAddr) {
     match address {
-        IpAddr::V4(a) => octets.extend_from_slice(&a.octets()),
-        IpAddr::V6(a) => octets.extend_from_slice(&a.octets()),
+        IpAddr::V4(address) => octets.extend_from_slice(&address.octets()),
+        IpAddr::V6(address) => octets.extend_from_slice(&address.octets()),
     }
 }

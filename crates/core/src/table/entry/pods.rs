@@ -40,14 +40,14 @@ impl<'a> PodList<'a> {
 
     pub fn host(self, label: &[u8]) -> Option<Host<'a>> {
         let (at, count) = self.hosts_at();
-        let host = |n: usize| Host { octets: self.octets, offset: offset_at(self.octets, at + 4 * n) };
         let mut low = 0;
         let mut high = count;
         while low < high {
             let middle = low.midpoint(high);
-            match host(middle).label().cmp(label) {
+            let host = Host { octets: self.octets, offset: offset_at(self.octets, at + 4 * middle) };
+            match host.label().cmp(label) {
                 std::cmp::Ordering::Less => low = middle + 1,
-                std::cmp::Ordering::Equal => return Some(host(middle)),
+                std::cmp::Ordering::Equal => return Some(host),
                 std::cmp::Ordering::Greater => high = middle,
             }
         }
@@ -71,7 +71,8 @@ impl<'a> Host<'a> {
 
     pub fn addresses(self) -> AddressSpans {
         let at = self.after_label();
-        let [v4, v6] = [1, 3].map(|n| u32::from(u16_at(self.octets, at + n)));
+        let v4 = u32::from(u16_at(self.octets, at + 1));
+        let v6 = u32::from(u16_at(self.octets, at + 3));
         let at = at as u32 + 9;
         AddressSpans { v4: AddressSpan { offset: at, count: v4 }, v6: AddressSpan { offset: at + 4 * v4, count: v6 } }
     }

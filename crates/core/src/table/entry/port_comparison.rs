@@ -30,6 +30,7 @@ impl PortComparison {
         let port = |index: u16| <P as Borrow<Port>>::borrow(&ports[usize::from(index)]);
         order.clear();
         order.extend((0..ports.len()).map(|index| index as u16));
+
         // Ports with the same name and protocol become adjacent, and the first of several equal ports stays first.
         order.sort_unstable_by(|&a, &b| port(a).cmp(port(b)).then(a.cmp(&b)));
         let mut has_distinct_names = true;
@@ -38,15 +39,18 @@ impl PortComparison {
             let after = port(pair[1]);
             if before.name == after.name && before.protocol == after.protocol {
                 has_distinct_names = false;
-                flags[usize::from(pair[1])] |= if before.number == after.number { REPEATED_PORT } else { 0 };
+                if before.number == after.number {
+                    flags[usize::from(pair[1])] |= REPEATED_PORT;
+                }
             }
         }
+
         // Named ports precede an unnamed one, because some SRV answers contain only named ports.
-        let rank = |index: u16| (port(index).number, port(index).name.is_none(), index);
-        order.sort_unstable_by_key(|&index| rank(index));
+        order.sort_unstable_by_key(|&index| (port(index).number, port(index).name.is_none(), index));
         for pair in order.windows(2) {
-            let is_repeated = port(pair[0]).number == port(pair[1]).number;
-            flags[usize::from(pair[1])] |= if is_repeated { REPEATED_NUMBER } else { 0 };
+            if port(pair[0]).number == port(pair[1]).number {
+                flags[usize::from(pair[1])] |= REPEATED_NUMBER;
+            }
         }
         has_distinct_names
     }

@@ -84,8 +84,11 @@ impl<'a> PortList<'a> {
 
     /// Returns the service bindings (the data of HTTPS and SVCB records) of the ports.
     pub fn bindings(self) -> impl Iterator<Item = BindingEntry<'a>> {
-        let end = || self.offset + 2 + self.into_iter().map(|port| PORT_HEADER + port.name.len()).sum::<usize>();
-        read_bindings(if self.has_bindings() { &self.octets[end()..] } else { &[] })
+        if !self.has_bindings() {
+            return read_bindings(&[]);
+        }
+        let ports_length: usize = self.into_iter().map(|port| PORT_HEADER + port.name.len()).sum();
+        read_bindings(&self.octets[self.offset + 2 + ports_length..])
     }
 
     /// Reports whether no two ports share name and protocol, so each `_port._proto` has one SRV record per target.
