@@ -54,30 +54,35 @@ impl<'a> ServiceView<'a> {
     ) -> usize {
         if source == AddressSource::Service {
             let selection = scratch.summary.selection(v4);
-            let includes = |c: &VisibleCandidate| selection.includes(&c.state) && c.state.has_family(v4);
-            let is_first_choice = |c: &VisibleCandidate| includes(c) && !c.is_suspect_in(v4);
-            scratch.swap_bands_by_load(random, is_first_choice);
+            scratch.swap_bands_by_load(random, |candidate| candidate.is_first_choice(selection, v4));
             if scratch.has_shares {
-                let has_choice = scratch.candidates.iter().any(is_first_choice);
+                // A suspect cluster only gets its share if all are suspect.
+                let has_choice = scratch.candidates.iter().any(|candidate| candidate.is_first_choice(selection, v4));
                 self.draw_share(
                     scratch,
-                    |c| if has_choice { is_first_choice(c) } else { includes(c) },
+                    |candidate| {
+                        if has_choice {
+                            candidate.is_first_choice(selection, v4)
+                        } else {
+                            candidate.is_selected(selection, v4)
+                        }
+                    },
                     random,
                     affinity,
                 );
             }
         }
+
         scratch.draw_address_order(random, affinity);
         let mut limit = self.collect_addresses(v4, source, scratch);
         if source == AddressSource::Service && scratch.summary.has_only_own_cluster(v4) {
             // Load may have put another band first.
-            let is_first = |c: &&VisibleCandidate| Some(c.state.band) == scratch.summary.bands().next();
-            let own = scratch
-                .candidates
-                .iter()
-                .filter(is_first)
-                .find(|c| c.state.has_address() && c.is_working_own_cluster());
-            limit = own.map_or(limit, |own| limit.min(own.addresses.v6.count as usize));
+            let first_band = scratch.summary.bands().next();
+            let mut in_first_band =
+                scratch.candidates.iter().filter(|candidate| Some(candidate.state.band) == first_band);
+            if let Some(own_cluster) = in_first_band.find(|candidate| candidate.keeps_client()) {
+                limit = limit.min(own_cluster.addresses.v6.count as usize);
+            }
         }
         if let Some(affinity) = affinity {
             self.order_by_affinity(v4, source, scratch, affinity);
@@ -119,14 +124,16 @@ impl<'a> ServiceView<'a> {
             }
             AddressSource::Host(offset) => (self.entry.host(offset as usize).addresses().family(v4), 0, true),
         };
+
         let order = scratch.address_order;
         let healthy = span.count - suspect;
         let omitted = if healthy > 0 && limits.mode != AnswerMode::Ordered { suspect } else { 0 };
-        let address = |n| {
+        let count = (span.count - omitted).min(max_rrset_addresses(v4) as u32);
+        // The suspect addresses are stored last, and form a second group.
+        scratch.addresses.extend((0..count).map(|n| {
             let index = if n < healthy { order.index(n, healthy) } else { n };
             WeightedAddress { offset: span.offset(index, v4), weight: 1, group: u16::from(n >= healthy) }
-        };
-        scratch.addresses.extend((0..(span.count - omitted).min(max_rrset_addresses(v4) as u32)).map(address));
+        }));
         // All addresses are in one band.
         limits.address_limit(scratch.addresses.len(), self.pod_limit(has_pods))
     }
@@ -138,10 +145,10 @@ impl<'a> ServiceView<'a> {
         let selection = summary.selection(v4);
         let mut best_count = 0;
         for band in summary.bands() {
-            for c in in_band(candidates, band, selection).filter(|c| c.state.has_family(v4)) {
+            for candidate in in_band(candidates, band, selection).filter(|candidate| candidate.state.has_family(v4)) {
                 addresses.push(WeightedAddress {
-                    offset: c.addresses.family(v4).offset,
-                    weight: c.weight,
+                    offset: candidate.addresses.family(v4).offset,
+                    weight: candidate.weight,
                     group: u16::from(band.number()),
                 });
             }
@@ -163,7 +170,8 @@ impl<'a> ServiceView<'a> {
         let Scratch { candidates, summary, addresses, max_penalty, address_order, .. } = scratch;
         let selection = summary.selection(v4);
         let max_count = max_rrset_addresses(v4);
-        let has_pods = candidates.iter().any(|c| c.pods.is_some() && selection.includes(&c.state));
+        let has_pods =
+            candidates.iter().any(|candidate| candidate.pods.is_some() && selection.includes(&candidate.state));
         let max_pods = self.pod_limit(has_pods);
         let merge = self.entry.shares_addresses();
         // Every mode returns at most this many addresses. Later ones are still needed if their weights are merged.
@@ -172,33 +180,31 @@ impl<'a> ServiceView<'a> {
         let mut best_count = 0;
         let lists_suspects = *max_penalty & SUSPECT_PENALTY != 0
             && (limits.mode == AnswerMode::Ordered
-                || !candidates.iter().any(|c| selection.includes(&c.state) && c.healthy_count(v4) > 0));
-        let passes = |has_second: bool| [false, true].into_iter().take(1 + usize::from(has_second));
+                || !candidates
+                    .iter()
+                    .any(|candidate| selection.includes(&candidate.state) && candidate.healthy_count(v4) > 0));
+
         for (is_suspect_pass, band) in
             passes(lists_suspects).flat_map(|pass| summary.bands().map(move |band| (pass, band)))
         {
-            let band = || in_band(candidates, band, selection);
+            let members = in_band(candidates, band, selection);
             // Pods form one group: a second pod is no worse than the first.
-            let one_group = band().any(|c| c.pods.is_some());
+            let one_group = members.clone().any(|candidate| candidate.pods.is_some());
             for unresponsive in passes(*max_penalty & UNRESPONSIVE_PENALTY != 0) {
-                // Index of the candidate's first address in this pass, and number of such addresses.
-                let part = |c: &VisibleCandidate| match is_suspect_pass {
-                    _ if c.unresponsive != unresponsive => (0, 0),
-                    false => (0, c.healthy_count(v4)),
-                    true => (c.healthy_count(v4), c.suspect_count(v4)),
-                };
-                let depth = band().map(|c| part(c).1).max().unwrap_or(0);
+                let pass = Pass { v4, suspect: is_suspect_pass, unresponsive };
+                // A row has one address of each member, so that the members take turns.
+                let depth = members.clone().map(|candidate| pass.addresses_of(candidate).1).max().unwrap_or(0);
                 for row in 0..depth {
                     if !merge && addresses.len() >= enough {
                         break;
                     }
-                    for c in band() {
-                        let (first, count) = part(c);
+                    for candidate in members.clone() {
+                        let (first, count) = pass.addresses_of(candidate);
                         if row >= count {
                             continue;
                         }
-                        let offset = c.addresses.family(v4).offset(first + address_order.index(row, count), v4);
-                        let weight = c.weight;
+                        let offset = candidate.addresses.family(v4).offset(first + address_order.index(row, count), v4);
+                        let weight = candidate.weight;
                         if merge && let Some(known) = self.same_address(addresses, offset, v4) {
                             known.weight = known.weight.saturating_add(weight);
                         } else if addresses.len() < max_count {
@@ -220,6 +226,7 @@ impl<'a> ServiceView<'a> {
         limits.address_limit(best_count, max_pods)
     }
 
+    /// Returns the one of `addresses` that equals the address at `offset` in the entry.
     pub(super) fn same_address<'i>(
         &self,
         addresses: &'i mut [WeightedAddress],
@@ -229,4 +236,34 @@ impl<'a> ServiceView<'a> {
         let octets = self.entry.address(offset, v4);
         addresses.iter_mut().find(|address| self.entry.address(address.offset, v4) == octets)
     }
+}
+
+/// Kind of addresses that one pass over a band collects.
+#[derive(Clone, Copy)]
+struct Pass {
+    v4: bool,
+    /// True for the suspect addresses of each cluster, false for its healthy ones.
+    suspect: bool,
+    /// True for the clusters whose API server is unresponsive, false for the others.
+    unresponsive: bool,
+}
+
+impl Pass {
+    /// Returns the index of the candidate's first address in this pass, and the number of such addresses.
+    #[inline]
+    fn addresses_of(self, candidate: &VisibleCandidate) -> (u32, u32) {
+        if candidate.unresponsive != self.unresponsive {
+            (0, 0)
+        } else if self.suspect {
+            (candidate.healthy_count(self.v4), candidate.suspect_count(self.v4))
+        } else {
+            (0, candidate.healthy_count(self.v4))
+        }
+    }
+}
+
+/// Yields false for the first pass, and then true if there is a second one.
+#[inline]
+fn passes(has_second: bool) -> impl Iterator<Item = bool> {
+    [false, true].into_iter().take(1 + usize::from(has_second))
 }

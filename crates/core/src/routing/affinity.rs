@@ -49,20 +49,6 @@ impl ServiceView<'_> {
     /// with more than [`MAX_WEIGHTED_GROUP`] addresses stay unordered.
     pub(super) fn order_by_affinity(&self, v4: bool, source: AddressSource, scratch: &mut Scratch, affinity: u64) {
         let Scratch { candidates, addresses, .. } = scratch;
-        // Item that is scored for the address at `offset`: the cluster. Pods and the addresses of a single cluster are
-        // scored themselves.
-        let item = |offset: u32| {
-            let has_address = |candidate: &&VisibleCandidate| {
-                let span = candidate.addresses.family(v4);
-                (span.offset..span.offset(span.count, v4)).contains(&offset)
-            };
-            let is_cluster =
-                |candidate: &&VisibleCandidate| source == AddressSource::Service && candidate.pods.is_none();
-            match candidates.iter().find(has_address).filter(is_cluster) {
-                Some(candidate) => self.cluster_name(candidate.cluster),
-                None => self.entry.address(offset, v4),
-            }
-        };
         let mut next_group = 0;
         // Each ordered address becomes its own group, so no random order is drawn later.
         for members in addresses.chunk_by_mut(|a, b| a.group == b.group) {
@@ -71,7 +57,8 @@ impl ServiceView<'_> {
                 let mut buffer = [(0.0, WeightedAddress { offset: 0, weight: 0, group: 0 }); MAX_WEIGHTED_GROUP];
                 let scored = &mut buffer[..members.len()];
                 for (entry, address) in scored.iter_mut().zip(&*members) {
-                    *entry = (rendezvous_score(affinity, item(address.offset), address.weight), *address);
+                    let item = self.scored_item(address.offset, v4, source, candidates);
+                    *entry = (rendezvous_score(affinity, item, address.weight), *address);
                 }
                 scored.sort_unstable_by(|(a, _), (b, _)| a.total_cmp(b));
                 for (address, (_, ordered)) in members.iter_mut().zip(&*scored) {
@@ -79,9 +66,25 @@ impl ServiceView<'_> {
                     next_group += 1;
                 }
             } else {
-                members.iter_mut().for_each(|address| address.group = next_group);
+                for address in members {
+                    address.group = next_group;
+                }
                 next_group += 1;
             }
+        }
+    }
+
+    /// Returns the octets that are scored for the address at `offset`: the name of its cluster. Pods and the addresses of a
+    /// single cluster are scored themselves.
+    #[inline]
+    fn scored_item(&self, offset: u32, v4: bool, source: AddressSource, candidates: &[VisibleCandidate]) -> &[u8] {
+        let owner = candidates.iter().find(|candidate| {
+            let span = candidate.addresses.family(v4);
+            (span.offset..span.offset(span.count, v4)).contains(&offset)
+        });
+        match owner {
+            Some(owner) if source == AddressSource::Service && owner.pods.is_none() => self.cluster_name(owner.cluster),
+            Some(_) | None => self.entry.address(offset, v4),
         }
     }
 }

@@ -34,7 +34,8 @@ impl<'a> ServiceView<'a> {
         let selection = scratch.alias_selection();
         scratch.swap_bands_by_load(tie_breaker.random, |candidate| selection.includes(&candidate.state));
         let affinity = self.affinity(tie_breaker.client);
-        let drawn = self.draw_first(scratch, |c| selection.includes(&c.state), tie_breaker.random, affinity)?;
+        let drawn =
+            self.draw_first(scratch, |candidate| selection.includes(&candidate.state), tie_breaker.random, affinity)?;
         Some((drawn as u16, selection))
     }
 
@@ -51,8 +52,11 @@ impl<'a> ServiceView<'a> {
             && let Some(drawn) = self.draw_first(scratch, includes, random, affinity)
         {
             scratch.has_several_addresses = scratch.candidates[drawn].has_several_addresses();
-            let others = scratch.candidates.iter_mut().enumerate().filter(|(index, _)| *index != drawn);
-            others.for_each(|(_, candidate)| candidate.state.omit(Omission::NotDrawn));
+            for (index, candidate) in scratch.candidates.iter_mut().enumerate() {
+                if index != drawn {
+                    candidate.state.omit(Omission::NotDrawn);
+                }
+            }
         }
     }
 
@@ -65,18 +69,27 @@ impl<'a> ServiceView<'a> {
         random: &mut Random,
         affinity: Option<u64>,
     ) -> Option<usize> {
-        let included = || scratch.candidates.iter().enumerate().filter(|(_, c)| includes(c));
-        let band = scratch.summary.bands().find(|band| included().any(|(_, c)| c.state.band == *band))?;
-        let in_band = || included().filter(|(_, c)| c.state.band == band);
-        let penalty = in_band().map(|(_, c)| c.penalty()).min()?;
-        let best = || in_band().filter(|(_, c)| c.penalty() == penalty);
+        let included = scratch.candidates.iter().enumerate().filter(|(_, candidate)| includes(candidate));
+        let band = scratch
+            .summary
+            .bands()
+            .find(|band| included.clone().any(|(_, candidate)| candidate.state.band == *band))?;
+        let in_band = included.filter(|(_, candidate)| candidate.state.band == band);
+        let penalty = in_band.clone().map(|(_, candidate)| candidate.penalty()).min()?;
+        let mut best = in_band.filter(|(_, candidate)| candidate.penalty() == penalty);
+
         let drawn = if let Some(affinity) = affinity {
-            let score = |c: &VisibleCandidate| rendezvous_score(affinity, self.cluster_name(c.cluster), c.weight);
-            best().min_by(|(_, a), (_, b)| score(a).total_cmp(&score(b)))
+            best.min_by(|(_, left), (_, right)| self.score(left, affinity).total_cmp(&self.score(right, affinity)))
         } else {
-            best().nth(draw_weighted(best().map(|(_, c)| c.weight), &mut Draws::new(random)))
+            let position = draw_weighted(best.clone().map(|(_, candidate)| candidate.weight), &mut Draws::new(random));
+            best.nth(position)
         };
         drawn.map(|(index, _)| index)
+    }
+
+    /// Returns the [`rendezvous_score`] of a cluster for the client with the key `affinity`.
+    fn score(&self, candidate: &VisibleCandidate, affinity: u64) -> f64 {
+        rendezvous_score(affinity, self.cluster_name(candidate.cluster), candidate.weight)
     }
 
     /// Picks a CNAME target at random: a load balancer host name of the service in the cluster `candidate`, in wire form.

@@ -30,16 +30,28 @@ impl<'a> ServiceView<'a> {
             return None;
         }
         let selection = Selection::among(&scratch.candidates, RequestedRecords::Targets, |_| true);
-        let selected = || scratch.candidates.iter().filter(|candidate| selection.includes(&candidate.state));
-        let common = |first: BindingEntry<'a>| {
-            let alpn = selected().try_fold(first.alpn, |alpn, candidate| {
-                let mut bindings = self.bindings(candidate);
-                Some(alpn.intersection(bindings.find(|own| (own.scheme, own.port) == (first.scheme, first.port))?.alpn))
-            })?;
-            (alpn.is_empty() == first.alpn.is_empty()).then_some(BindingEntry { alpn, ..first })
-        };
-        let binding = self.bindings(selected().next()?).filter(matches).find_map(common)?;
+        let selected = scratch.candidates.iter().filter(|candidate| selection.includes(&candidate.state));
+        let first = selected.clone().next()?;
+        let binding =
+            self.bindings(first).filter(matches).find_map(|binding| self.intersect(binding, selected.clone()))?;
         Some((binding, selection))
+    }
+
+    /// Returns `binding` with the HTTP versions that all `candidates` support for its scheme and port. Returns `None` if one
+    /// of them lacks the binding, or if none of its versions remains.
+    #[inline]
+    fn intersect<'s>(
+        &self,
+        binding: BindingEntry<'a>,
+        candidates: impl Iterator<Item = &'s VisibleCandidate>,
+    ) -> Option<BindingEntry<'a>> {
+        let mut alpn = binding.alpn;
+        for candidate in candidates {
+            let same =
+                self.bindings(candidate).find(|other| other.scheme == binding.scheme && other.port == binding.port)?;
+            alpn = alpn.intersection(same.alpn);
+        }
+        (alpn.is_empty() == binding.alpn.is_empty()).then_some(BindingEntry { alpn, ..binding })
     }
 
     /// Returns the groups of equally preferred clusters (bands) for an SVCB or HTTPS answer, best first. If the best group
@@ -72,7 +84,9 @@ impl<'a> ServiceView<'a> {
         let has_family = self.has_addresses(v4, AddressSource::Service, scratch);
         let Scratch { candidates, addresses, address_order, .. } = scratch;
         addresses.clear();
-        for candidate in in_band(candidates, band, selection).filter(|c| has_family && !c.has_better_family(v4)) {
+        for candidate in
+            in_band(candidates, band, selection).filter(|candidate| has_family && !candidate.has_better_family(v4))
+        {
             // Clients choose any hint, so only the record of a suspect candidate has suspect addresses.
             let omitted = if candidate.is_suspect() { 0 } else { candidate.suspect_count(v4) };
             let rows = (candidate.addresses.family(v4).count - omitted).min(MAX_HINTS as u32) as u16;

@@ -2,10 +2,10 @@
 
 use std::num::NonZero;
 
-use super::Band;
 use super::ladder::{Rank, Step};
 use super::order::AddressOrder;
 use super::selection::CandidateState;
+use super::{Band, Selection};
 use crate::load::Shedding;
 use crate::location::{DistanceRank, Proximity};
 use crate::model::{ClusterId, Health};
@@ -72,10 +72,12 @@ impl VisibleCandidate {
             candidate.cluster_ips()
         } else {
             if candidate.has_ingress_details() {
-                (health, aliases) = (candidate.health(), candidate.aliases_at());
+                health = candidate.health();
+                aliases = candidate.aliases_at();
             }
             candidate.ingress()
         };
+
         let state = CandidateState {
             band: Band::new(proximity.distance, false),
             ready: pods.is_some() || candidate.has(flag::READY),
@@ -115,28 +117,51 @@ impl VisibleCandidate {
     /// Places a candidate that is not simply working on the ladder.
     #[cold]
     fn set_ranks(&mut self, has_endpoints: bool, is_held: bool, port_up: PerFamily) {
+        // A family without addresses gets the ranks of the other one.
+        let (rank_v4, follows_v4) = self.family_ranks(self.state.ipv4, has_endpoints, is_held, port_up);
+        let (rank_v6, follows_v6) = self.family_ranks(!self.state.ipv6, has_endpoints, is_held, port_up);
+        self.state.ranks = [rank_v4, rank_v6, rank_v4.min(rank_v6)];
+        self.state.follows = [follows_v4, follows_v6, follows_v4.max(follows_v6)];
+    }
+
+    /// Returns the rank of the IPv4 (`v4`) or IPv6 addresses, and the worst rank behind which answers still list them.
+    #[inline]
+    fn family_ranks(&self, v4: bool, has_endpoints: bool, is_held: bool, port_up: PerFamily) -> (Rank, Rank) {
         let CandidateState { ready, drained, reserve, down, .. } = self.state;
-        let of_family = |v4: bool| {
-            // Clients resolve an alias for both families.
-            let is_suspect = if self.aliases.is_some() { self.is_suspect() } else { self.is_suspect_in(v4) };
-            let health = if is_suspect { Health::Suspect } else { Health::Up };
-            let health = if down.has(v4) { Health::Down } else { health };
-            let at = |step| Rank::new(step, drained);
-            let rank = match (ready, health) {
-                (true, Health::Up) => at(if drained || reserve || is_held { Step::Reserve } else { Step::Working }),
-                _ if (ready || has_endpoints) && (health == Health::Up || port_up.has(v4)) => at(Step::Degraded),
-                (true, Health::Suspect) => at(Step::Suspect),
-                (true, Health::Down) => at(Step::Failing),
-                (false, _) => Rank::unready(health, drained),
-            };
-            // Suspect and held addresses may well work, so clients that try all addresses get them last.
-            let follows = ready && !drained && (health == Health::Suspect || health == Health::Up && !reserve);
-            (rank, if follows { Rank::new(Step::Reserve, true) } else { Rank::BEFORE_ALL })
+        // Clients resolve an alias for both families.
+        let is_suspect = if self.aliases.is_some() { self.is_suspect() } else { self.is_suspect_in(v4) };
+        let health = if down.has(v4) {
+            Health::Down
+        } else if is_suspect {
+            Health::Suspect
+        } else {
+            Health::Up
         };
-        let v4 = of_family(self.state.ipv4);
-        let v6 = of_family(!self.state.ipv6);
-        self.state.ranks = [v4.0, v6.0, v4.0.min(v6.0)];
-        self.state.follows = [v4.1, v6.1, v4.1.max(v6.1)];
+
+        let is_degraded = (ready || has_endpoints) && (health == Health::Up || port_up.has(v4));
+        let rank = match (ready, health) {
+            (true, Health::Up) if drained || reserve || is_held => Rank::new(Step::Reserve, drained),
+            (true, Health::Up) => Rank::new(Step::Working, drained),
+            _ if is_degraded => Rank::new(Step::Degraded, drained),
+            (true, Health::Suspect) => Rank::new(Step::Suspect, drained),
+            (true, Health::Down) => Rank::new(Step::Failing, drained),
+            (false, _) => Rank::unready(health, drained),
+        };
+        // Suspect and held addresses may well work, so clients that try all addresses get them last.
+        let follows = ready && !drained && (health == Health::Suspect || health == Health::Up && !reserve);
+        (rank, if follows { Rank::new(Step::Reserve, true) } else { Rank::BEFORE_ALL })
+    }
+
+    /// Reports whether `selection` includes the candidate, and it has IPv4 (`v4`) or IPv6 addresses.
+    #[inline]
+    pub(super) fn is_selected(&self, selection: Selection, v4: bool) -> bool {
+        selection.includes(&self.state) && self.state.has_family(v4)
+    }
+
+    /// Reports whether the candidate [is selected](Self::is_selected), and not all its addresses of the family are suspect.
+    #[inline]
+    pub(super) fn is_first_choice(&self, selection: Selection, v4: bool) -> bool {
+        self.is_selected(selection, v4) && !self.is_suspect_in(v4)
     }
 
     /// Reports whether the candidate has more than one address of a family.
@@ -196,6 +221,12 @@ impl VisibleCandidate {
         let CandidateState { band, ready, drained, reserve, down, .. } = self.state;
         let is_healthy = !down.any() && self.suspect == [0; 2];
         band == Band::OWN_CLUSTER && ready && !drained && !reserve && is_healthy && self.pods.is_none()
+    }
+
+    /// Reports whether this is the client's [working own cluster](Self::is_working_own_cluster), and it has an address.
+    #[inline]
+    pub(super) fn keeps_client(&self) -> bool {
+        self.state.has_address() && self.is_working_own_cluster()
     }
 
     /// Returns the rank among equally preferred clusters; lower comes first. Healthy clusters have 0. Those whose addresses

@@ -80,16 +80,21 @@ impl Rank {
 /// A gradual drain passes its share of the answers to the next group, if no other cluster of its own group can take it.
 /// `draw` is only called in this case, and returns a number below 255.
 pub(super) fn keep_active_group(candidates: &mut [VisibleCandidate], draw: impl FnOnce() -> u8) -> bool {
-    let listed = || candidates.iter().filter(|c| c.state.has_address() && c.group != UNLISTED);
-    let place = |c: &VisibleCandidate| (c.state.rank(), c.group);
-    let mut active = listed().map(place).min();
-    if listed().all(|c| Some(place(c)) != active || c.drain_share > 0) && active.is_some() {
+    let listed = candidates.iter().filter(|candidate| candidate.state.has_address() && candidate.group != UNLISTED);
+    let mut active = listed.clone().map(place).min();
+    if let Some(best @ (best_rank, _)) = active
+        && listed.clone().all(|candidate| place(candidate) != best || candidate.drain_share > 0)
+    {
         let ticket = draw();
-        let staying = listed().filter(|c| c.drain_share <= ticket).map(place).min();
-        active = staying.filter(|(rank, _)| Some(*rank) == active.map(|(rank, _)| rank)).or(active);
+        let staying = listed.filter(|candidate| candidate.drain_share <= ticket).map(place).min();
+        // A drain moves no answer to a worse rank.
+        if staying.is_some_and(|(rank, _)| rank == best_rank) {
+            active = staying;
+        }
     }
-    let has_address = candidates.iter().any(|c| c.state.has_address());
-    for candidate in candidates.iter_mut().filter(|c| c.state.has_address()) {
+
+    let has_address = candidates.iter().any(|candidate| candidate.state.has_address());
+    for candidate in candidates.iter_mut().filter(|candidate| candidate.state.has_address()) {
         match active {
             _ if candidate.group == UNLISTED => candidate.state.omit(Omission::Unlisted),
             Some((_, group)) if candidate.group == group => {}
@@ -99,4 +104,10 @@ pub(super) fn keep_active_group(candidates: &mut [VisibleCandidate], draw: impl 
         }
     }
     active.is_some() || !has_address
+}
+
+/// Returns the key by which candidates compete for the traffic. The group with the lowest one is active.
+#[inline]
+fn place(candidate: &VisibleCandidate) -> (Rank, u16) {
+    (candidate.state.rank(), candidate.group)
 }

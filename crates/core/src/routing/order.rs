@@ -35,17 +35,22 @@ pub(super) fn shuffle_addresses(
         let by_weight =
             group.len() <= MAX_WEIGHTED_GROUP && group.iter().any(|address| address.weight != group[0].weight);
         if has_fixed_subsets && by_weight && remaining < group.len() {
-            return shuffle_addresses(group, remaining, false, &mut Random::new(draws.below(WEIGHTED_SUBSETS).into()));
+            // A seed from a small range limits the number of different subsets.
+            let mut subset_random = Random::new(draws.below(WEIGHTED_SUBSETS).into());
+            shuffle_addresses(group, remaining, false, &mut subset_random);
+            return;
         }
         // The last address needs no draw.
         for n in 0..remaining.min(group.len() - 1) {
             let rest = &mut group[n..];
-            let drawn = match by_weight {
-                true => draw_weighted(rest.iter().map(|address| address.weight), &mut draws),
-                false => draws.below(rest.len() as u32) as usize,
+            let drawn = if by_weight {
+                draw_weighted(rest.iter().map(|address| address.weight), &mut draws)
+            } else {
+                draws.below(rest.len() as u32) as usize
             };
             if has_fixed_subsets && remaining < rest.len() && n == 0 {
-                return rest.rotate_left(drawn);
+                rest.rotate_left(drawn);
+                return;
             }
             rest.swap(0, drawn);
         }

@@ -40,9 +40,10 @@ pub struct CandidateRoles {
 impl CandidateRoles {
     pub fn new(view: &ServiceView<'_>, scratch: &Scratch) -> CandidateRoles {
         let summary = scratch.summary;
-        let (selections, families) = match scratch.has_aliases {
-            true => ([scratch.alias_selection(); 2], None),
-            false => ([true, false].map(|v4| summary.selection(v4)), Some(view.families)),
+        let (selections, families) = if scratch.has_aliases {
+            ([scratch.alias_selection(); 2], None)
+        } else {
+            ([summary.selection(true), summary.selection(false)], Some(view.families))
         };
         let roles = CandidateRoles { selections, summary, families, bands: 0 };
         let selected = scratch.candidates.iter().filter(|candidate| roles.of(candidate).band.is_ok());
@@ -55,21 +56,34 @@ impl CandidateRoles {
     }
 
     pub fn of(&self, candidate: &VisibleCandidate) -> CandidateRole {
-        let by_selection = |v4: bool| match candidate.state.has_family(v4) {
-            true => self.selections[usize::from(!v4)].omission(&candidate.state),
-            false => candidate.state.omitted.or(Some(Omission::NoAddress)),
-        };
-        let by_family = |v4| {
-            let is_remote = self.summary.has_only_own_cluster(v4) && !candidate.is_working_own_cluster();
-            self.summary.family_omission(v4, self.families?).or(is_remote.then_some(Omission::OwnClusterPreferred))
-        };
+        let ipv4 = self.omission_by_selection(candidate, true);
+        let ipv6 = self.omission_by_selection(candidate, false);
         let better_bands = self.bands & ((1 << candidate.state.band.number()) - 1);
         CandidateRole {
-            band: match by_selection(true).zip(by_selection(false)) {
+            band: match ipv4.zip(ipv6) {
                 Some((ipv4, ipv6)) => Err(ipv4.min(ipv6)),
                 None => Ok(1 + better_bands.count_ones() as u8),
             },
-            omissions: [true, false].map(|v4| by_selection(v4).or_else(|| by_family(v4))),
+            omissions: [
+                ipv4.or_else(|| self.omission_by_family(candidate, true)),
+                ipv6.or_else(|| self.omission_by_family(candidate, false)),
+            ],
         }
+    }
+
+    /// Returns the reason why the candidate is not selected for A (`v4`) or AAAA answers.
+    fn omission_by_selection(&self, candidate: &VisibleCandidate, v4: bool) -> Option<Omission> {
+        if candidate.state.has_family(v4) {
+            self.selections[usize::from(!v4)].omission(&candidate.state)
+        } else {
+            candidate.state.omitted.or(Some(Omission::NoAddress))
+        }
+    }
+
+    /// Returns the reason why the rules for address families omit a selected candidate from A (`v4`) or AAAA answers.
+    fn omission_by_family(&self, candidate: &VisibleCandidate, v4: bool) -> Option<Omission> {
+        let of_whole_name = self.summary.family_omission(v4, self.families?);
+        let is_remote = self.summary.has_only_own_cluster(v4) && !candidate.is_working_own_cluster();
+        of_whole_name.or(is_remote.then_some(Omission::OwnClusterPreferred))
     }
 }

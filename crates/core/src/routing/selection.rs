@@ -73,7 +73,9 @@ impl CandidateState {
     }
 
     pub(super) fn omit(&mut self, reason: Omission) {
-        (self.ipv4, self.ipv6, self.omitted) = (false, false, Some(reason));
+        self.ipv4 = false;
+        self.ipv6 = false;
+        self.omitted = Some(reason);
     }
 
     /// Returns the reason why other candidates rank better.
@@ -182,7 +184,7 @@ impl Selection {
         has: impl Fn(&T) -> bool,
     ) -> Selection {
         let mut ranks = RankSet::default();
-        for candidate in candidates.iter().filter(|c| c.as_ref().has_address() && has(c)) {
+        for candidate in candidates.iter().filter(|candidate| candidate.as_ref().has_address() && has(candidate)) {
             ranks.add(candidate.as_ref(), requested);
         }
         ranks.selection(requested)
@@ -196,10 +198,10 @@ impl Selection {
 
     /// Returns the reason why the answer omits a candidate, or `None` if it is selected.
     pub fn omission(self, candidate: &CandidateState) -> Option<Omission> {
-        match candidate.has_address() {
-            true => (!self.includes(candidate)).then(|| candidate.fault_for(self.requested)),
-            false => candidate.omitted.or(Some(Omission::NoAddress)),
+        if !candidate.has_address() {
+            return candidate.omitted.or(Some(Omission::NoAddress));
         }
+        (!self.includes(candidate)).then(|| candidate.fault_for(self.requested))
     }
 
     /// Reports whether the answer includes down candidates, because there are no better ones.
@@ -241,7 +243,7 @@ pub struct CandidateSummary {
     /// ready, not drained and not down.
     sole: PerFamily,
     /// Address families of the client's own cluster if answers [keep the client there](Self::keep_client_in), else none.
-    own: PerFamily,
+    own_families: PerFamily,
     /// Ranks of the clusters with an IPv4 address. `ipv6` has the same for IPv6.
     ipv4: RankSet,
     ipv6: RankSet,
@@ -277,22 +279,24 @@ impl CandidateSummary {
     /// Recomputes which bands (groups of equally preferred clusters) exist, after load or health has moved clusters.
     pub fn set_bands<'c>(&mut self, candidates: impl Iterator<Item = &'c CandidateState>) {
         self.bands = [0; 2];
-        candidates.filter(|candidate| candidate.has_address()).for_each(|candidate| self.add_band(candidate.band));
+        for candidate in candidates.filter(|candidate| candidate.has_address()) {
+            self.add_band(candidate.band);
+        }
     }
 
-    /// Makes answers omit the addresses that a client could prefer to those of `own`, its own cluster.
+    /// Makes answers omit the addresses that a client could prefer to those of its `own_cluster`.
     ///
     /// Resolver libraries sort addresses (RFC 6724 section 6). A pod with a global IPv6 address tries a remote global
     /// address before a unique local clusterIP, and before any IPv4 address. So AAAA records contain only the own cluster,
     /// and a family that the own cluster lacks has no records. Most libraries keep the order of IPv4 addresses.
-    pub fn keep_client_in(&mut self, own: &CandidateState) {
-        self.own = PerFamily { ipv4: own.ipv4, ipv6: own.ipv6 };
+    pub fn keep_client_in(&mut self, own_cluster: &CandidateState) {
+        self.own_families = PerFamily { ipv4: own_cluster.ipv4, ipv6: own_cluster.ipv6 };
     }
 
     /// Reports whether answers [keep the client in its own cluster](Self::keep_client_in).
     #[inline]
     fn keeps_client(self) -> bool {
-        self.own.any()
+        self.own_families.any()
     }
 
     /// Reports whether A (`v4`) or AAAA answers end after the client's own cluster, unless load puts another one first.
@@ -348,8 +352,8 @@ impl CandidateSummary {
             };
             Some(match self.swapped {
                 None => next,
-                Some((a, b)) if a == next => b,
-                Some((a, b)) if b == next => a,
+                Some((best, second)) if best == next => second,
+                Some((best, second)) if second == next => best,
                 Some(_) => next,
             })
         })
@@ -375,7 +379,7 @@ impl CandidateSummary {
             Some(Omission::NoAddress)
         } else if !v4 && self.withholds_ipv6(rule) {
             Some(Omission::Ipv6Withheld)
-        } else if self.keeps_client() && !self.own.has(v4) {
+        } else if self.keeps_client() && !self.own_families.has(v4) {
             Some(Omission::OwnClusterPreferred)
         } else {
             None

@@ -8,6 +8,7 @@ use super::view::in_band;
 use super::{Scratch, Selection, ServiceView, VisibleCandidate};
 use crate::dns::wire::record::MAX_RRSET_OCTETS;
 use crate::random::Random;
+use crate::table::ServiceEntry;
 use crate::table::entry::{Host, PortEntry, flag};
 
 /// SRV records that are selected for one answer. [`ServiceView::for_each_target`] lists them.
@@ -98,7 +99,8 @@ impl WeightScale {
         for weight in weights {
             // Usually all weights are equal.
             if weight != divisor {
-                (divisor, highest) = (greatest_common_divisor(weight, divisor), highest.max(weight));
+                divisor = greatest_common_divisor(weight, divisor);
+                highest = highest.max(weight);
             }
         }
         let fits = u64::from(highest) < u64::from(divisor) * u64::from(WeightScale::UNIT);
@@ -167,6 +169,51 @@ impl TargetSample {
     }
 }
 
+/// Parts that all SRV records of one candidate share.
+struct CandidateRecords<'a, 's> {
+    entry: ServiceEntry<'a>,
+    candidate: &'s VisibleCandidate,
+    /// Value for [`TargetName::cluster`].
+    cluster: &'a [u8],
+    /// Number of records for each port: one for each host name of the load balancer, or else 1.
+    names: u16,
+    priority: u16,
+    weight: u16,
+}
+
+impl<'a> CandidateRecords<'a, '_> {
+    /// Calls `visit` for each record of one port that `sample` includes. Returns false if no more records are wanted.
+    #[inline]
+    fn visit_port(
+        &self,
+        host: Option<Host<'a>>,
+        port: &PortEntry<'_>,
+        sample: &mut Option<TargetSample>,
+        visit: &mut impl FnMut(&SrvTarget<'a, '_>) -> bool,
+    ) -> bool {
+        let CandidateRecords { entry, candidate, cluster, names, priority, weight } = *self;
+        let numbers = [priority, weight, port.number];
+        // The alias itself is the target, because a target must not be an alias (RFC 2782). One loop for candidates with and
+        // without aliases needs fewer instructions than two.
+        let mut aliases = candidate.aliases.map(|end| entry.aliases(end));
+        for _ in 0..names {
+            let alias = aliases.as_mut().and_then(Iterator::next);
+            if let Some(sample) = sample {
+                if sample.is_complete(priority) {
+                    return false;
+                }
+                if !sample.includes_next(priority) {
+                    continue;
+                }
+            }
+            if !visit(&SrvTarget { candidate, name: TargetName { host, cluster, alias }, numbers }) {
+                return false;
+            }
+        }
+        true
+    }
+}
+
 impl<'a> ServiceView<'a> {
     /// Prepares `scratch` for an SRV answer that lists the [starting](crate::model::ClusterBackend::is_starting) clusters
     /// behind all others. Their probes are ignored, because a member of etcd only listens after it has found its own record.
@@ -176,8 +223,14 @@ impl<'a> ServiceView<'a> {
         if !candidates.iter().any(|candidate| self.is_starting(candidate)) {
             return;
         }
-        let last = candidates.iter().filter(|c| c.state.ready && c.state.has_address()).map(|c| c.state.band).max();
-        for state in candidates.iter_mut().filter(|c| self.is_starting(c)).map(|c| &mut c.state) {
+        let last = candidates
+            .iter()
+            .filter(|candidate| candidate.state.ready && candidate.state.has_address())
+            .map(|candidate| candidate.state.band)
+            .max();
+        for state in
+            candidates.iter_mut().filter(|candidate| self.is_starting(candidate)).map(|candidate| &mut candidate.state)
+        {
             state.down = Default::default();
             // Without a ready cluster, the answer has all clusters anyway.
             if let Some(last) = last {
@@ -204,20 +257,21 @@ impl<'a> ServiceView<'a> {
 
     /// Returns the service's SRV records for the requested ports, or `None` if there are none.
     pub fn find_targets(&self, requested: RequestedPorts<'a>, scratch: &Scratch) -> Option<Targets<'a>> {
-        let has = |candidate: &VisibleCandidate| match requested {
-            RequestedPorts::Named { list: Some(list), .. } if candidate.pods.is_none() && candidate.ports == list => {
-                true
-            }
-            _ => self.port_lists(candidate).any(|(_, list)| list.into_iter().any(|port| requested.matches(&port))),
-        };
-        let selection = Selection::among(&scratch.candidates, RequestedRecords::Targets, has);
+        let selection = Selection::among(&scratch.candidates, RequestedRecords::Targets, |candidate| {
+            self.has_port(candidate, &requested)
+        });
         let selected = scratch.candidates.iter().filter(|candidate| selection.includes(&candidate.state));
         // A weight that is already known cannot change the scale, which saves the search for the port.
         let mut known = 0;
         let scale = WeightScale::new(selected.filter_map(|candidate| {
             let (_, weight) = self.names_and_weight(candidate);
-            (weight != known && has(candidate)).then_some(weight).inspect(|_| known = weight)
+            if weight == known || !self.has_port(candidate, &requested) {
+                return None;
+            }
+            known = weight;
+            Some(weight)
         }));
+
         let targets = Targets { requested, selection, scale, sample: None };
         let mut any = false;
         self.for_each_target(&targets, scratch, |_| {
@@ -225,6 +279,18 @@ impl<'a> ServiceView<'a> {
             false
         });
         any.then_some(targets)
+    }
+
+    /// Reports whether the candidate or one of its pods has a requested port.
+    #[inline]
+    fn has_port(&self, candidate: &VisibleCandidate, requested: &RequestedPorts<'_>) -> bool {
+        if let RequestedPorts::Named { list: Some(list), .. } = *requested
+            && candidate.pods.is_none()
+            && candidate.ports == list
+        {
+            return true;
+        }
+        self.port_lists(candidate).any(|(_, list)| list.into_iter().any(|port| requested.matches(&port)))
     }
 
     /// Returns the number of targets that stand for a cluster's load balancer, and the weight of each one before scaling.
@@ -268,42 +334,28 @@ impl<'a> ServiceView<'a> {
                     };
                     target_written = true;
                     let (names, weight) = self.names_and_weight(candidate);
-                    let weight = scale.apply(weight);
-                    let mut emit = |host, port: &PortEntry<'_>| {
-                        let priority = priority + u16::from(penalty);
-                        let numbers = [priority, weight, port.number];
-                        // The alias itself is the target, because a target must not be an alias (RFC 2782). One loop
-                        // for both cases needs fewer instructions than a second closure.
-                        let mut aliases = candidate.aliases.map(|end| self.entry.aliases(end));
-                        for _ in 0..names {
-                            let alias = aliases.as_mut().and_then(Iterator::next);
-                            if let Some(sample) = &mut sample {
-                                if sample.is_complete(priority) {
-                                    return false;
-                                }
-                                if !sample.includes_next(priority) {
-                                    continue;
-                                }
-                            }
-                            if !visit(&SrvTarget { candidate, name: TargetName { host, cluster, alias }, numbers }) {
-                                return false;
-                            }
-                        }
-                        true
+                    let records = CandidateRecords {
+                        entry: self.entry,
+                        candidate,
+                        cluster,
+                        names,
+                        priority: priority + u16::from(penalty),
+                        weight: scale.apply(weight),
                     };
                     let continues = match (candidate.pods, &requested) {
                         (None, RequestedPorts::Named { port, list: Some(list) }) if candidate.ports == *list => {
-                            emit(None, port)
+                            records.visit_port(None, port, &mut sample, &mut visit)
                         }
                         (None, _) => {
                             let ports = self.entry.ports(candidate.ports).into_iter();
-                            ports.filter(|port| requested.matches(port)).all(|port| emit(None, &port))
+                            let mut ports = ports.filter(|port| requested.matches(port));
+                            ports.all(|port| records.visit_port(None, &port, &mut sample, &mut visit))
                         }
                         (Some(at), _) => {
                             let hosts = self.entry.pods(at.get()).hosts().filter(|host| !host.has(flag::NAME_TOO_LONG));
-                            let ports = |host: Host<'a>| host.ports().into_iter().map(move |port| (host, port));
-                            let mut ports = hosts.flat_map(ports).filter(|(_, port)| requested.matches(port));
-                            ports.all(|(host, port)| emit(Some(host), &port))
+                            let ports = hosts.flat_map(|host| host.ports().into_iter().map(move |port| (host, port)));
+                            let mut ports = ports.filter(|(_, port)| requested.matches(port));
+                            ports.all(|(host, port)| records.visit_port(Some(host), &port, &mut sample, &mut visit))
                         }
                     };
                     if !continues {
@@ -328,18 +380,24 @@ impl<'a> ServiceView<'a> {
         random: &mut Random,
         affinity: Option<u64>,
     ) {
-        scratch.swap_bands_by_load(random, |c| targets.selection.includes(&c.state) && !self.is_starting(c));
+        scratch.swap_bands_by_load(random, |candidate| {
+            targets.selection.includes(&candidate.state) && !self.is_starting(candidate)
+        });
         scratch.draw_address_order(random, affinity);
+
         let mut count = 0;
         let mut longest = 0;
         let mut length = 0;
         let mut worst_priority = 0;
         self.for_each_target(targets, scratch, |target| {
             let size = size(&target.name);
-            (count, longest, length) = (count + 1, longest.max(size), length + size);
+            count += 1;
+            longest = longest.max(size);
+            length += size;
             worst_priority = target.numbers[0];
             count < MAX_SAMPLED_TARGETS
         });
+
         let mut limit = usize::from(self.max_pods).min(MAX_RRSET_OCTETS / longest.max(1));
         if let Some(space) = space.filter(|space| length > *space) {
             limit = limit.min(space / longest.max(1)).max(1);
@@ -347,6 +405,7 @@ impl<'a> ServiceView<'a> {
         if count <= limit {
             return;
         }
+
         // Usually all records have the best priority, and need not be visited again.
         let (priority, same, before) =
             if worst_priority == 0 { (0, count, 0) } else { self.find_sampled_priority(targets, scratch, limit) };
@@ -366,7 +425,9 @@ impl<'a> ServiceView<'a> {
                 if before + same > limit {
                     return false;
                 }
-                (priority, same, before) = (target.numbers[0], 0, before + same);
+                priority = target.numbers[0];
+                before += same;
+                same = 0;
             }
             same += 1;
             before + same < MAX_SAMPLED_TARGETS

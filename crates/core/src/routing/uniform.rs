@@ -45,7 +45,8 @@ impl ServiceView<'_> {
         for (n, (address, (cluster, addresses))) in ranked.iter_mut().zip(self.entry.uniform_candidates()).enumerate() {
             let distance = self.proximities[cluster.index()].distance;
             // The ingress address is stored before the clusterIP.
-            let [ingress, cluster_ip] = [addresses as u32, (addresses >> 32) as u32];
+            let ingress = addresses as u32;
+            let cluster_ip = (addresses >> 32) as u32;
             *address = RankedAddress::new(
                 distance,
                 n,
@@ -76,6 +77,7 @@ impl ServiceView<'_> {
                 ignores_load: true,
             };
         }
+
         let depends_on_load = self.apply_load(ranked, loads);
         let ranked = if self.entry.has_unready() { keep_ready(self.entry, ranked) } else { ranked };
         let ranked = if self.unimpaired { ranked } else { keep_undrained(self.entry, self.cluster_states, ranked) };
@@ -100,7 +102,8 @@ impl ServiceView<'_> {
         let mut common_bits = Shedding::OVERLOADED;
         for (n, load) in self.entry.compact_loads().enumerate() {
             loads.0[n] = load;
-            (any_bits, common_bits) = (any_bits | load, common_bits & load);
+            any_bits |= load;
+            common_bits &= load;
         }
         if !self.unimpaired {
             cold_path();
@@ -138,9 +141,10 @@ impl<'a> UniformRanking<'a> {
         let UniformRanking { view, ranked, loads, first_band, ignores_load } = self;
         let count = ranked.len().min(view.limits.address_limit(first_band, None));
         if has_ties(ranked) {
-            match ignores_load {
-                true => shuffle_bands(ranked, first_band, count, random),
-                false => shuffle_groups(ranked, count, loads, view.entry, random),
+            if ignores_load {
+                shuffle_bands(ranked, first_band, count, random);
+            } else {
+                shuffle_groups(ranked, count, loads, view.entry, random);
             }
         }
         &ranked[..count]
@@ -181,19 +185,20 @@ impl<'a> UniformTargets<'a> {
     pub fn for_each(&self, mut visit: impl FnMut(TargetName<'a>, SrvNumbers)) {
         let ranked = self.ranked;
         let loads = self.loads;
-        let weight = self.entry.uniform_weight();
-        let weights = |address: &RankedAddress| loads.scale_weight(weight, *address).max(1);
+        let full_weight = self.entry.uniform_weight();
         // Without load, all weights are equal.
         let distinct = if self.ignores_load { &ranked[..1] } else { ranked };
-        let scale = WeightScale::new(distinct.iter().map(weights));
-        let common = self.ignores_load.then(|| scale.apply(weights(&ranked[0])));
+        let scale = WeightScale::new(distinct.iter().map(|address| loads.target_weight(full_weight, *address)));
+        let common = self.ignores_load.then(|| scale.apply(loads.target_weight(full_weight, ranked[0])));
+
         let mut priority = 0;
         let mut band = ranked[0].band();
         for (name, address) in self.addresses() {
             if address.band() != band {
-                (priority, band) = (priority + PRIORITY_STEP, address.band());
+                priority += PRIORITY_STEP;
+                band = address.band();
             }
-            let weight = common.unwrap_or_else(|| scale.apply(weights(&address)));
+            let weight = common.unwrap_or_else(|| scale.apply(loads.target_weight(full_weight, address)));
             visit(name, [priority + address.penalty(), weight, self.port]);
         }
     }
@@ -258,11 +263,18 @@ impl<'a> ServiceEntry<'a> {
     #[cold]
     #[inline(never)]
     pub(crate) fn is_sufficient_with(self, cluster_states: &[ClusterState]) -> bool {
-        let states = || self.uniform_candidates().map(|(cluster, _)| &cluster_states[cluster.index()]);
+        let states = self.uniform_candidates().map(|(cluster, _)| &cluster_states[cluster.index()]);
+        if !self.has_groups() && !states.clone().any(ClusterState::is_drained) {
+            return true;
+        }
+        if self.is_uniformly_drained() {
+            return false;
+        }
+        // An entry without states has only ready clusters.
         let readiness = self.compact_readiness().map(|(serves_all, _)| serves_all).chain(std::iter::repeat(true));
-        let works = |state: &ClusterState| !state.is_drained() && !state.is_mass_unready() && state.drain_share() == 0;
-        !self.has_groups() && !states().any(ClusterState::is_drained)
-            || !self.is_uniformly_drained() && states().zip(readiness).any(|(state, ready)| ready && works(state))
+        states
+            .zip(readiness)
+            .any(|(state, ready)| ready && !state.is_drained() && !state.is_mass_unready() && state.drain_share() == 0)
     }
 
     /// Draws the entry of one cluster for an external client, if this entry [has them](ServiceEntry::has_share_entries). With
@@ -326,7 +338,8 @@ fn apply_impairments(
         if cluster_state.is_unresponsive() {
             *address = address.unresponsive();
         }
-        (any_bits, common_bits) = (any_bits | *load, common_bits & *load);
+        any_bits |= *load;
+        common_bits &= *load;
     }
     (any_bits, common_bits)
 }
@@ -383,7 +396,8 @@ fn shuffle_bands(ranked: &mut [RankedAddress], first_band: usize, count: usize, 
     loop {
         while remaining > 1 && n < count {
             ranked.swap(n, n + draws.below(remaining as u32) as usize);
-            (n, remaining) = (n + 1, remaining - 1);
+            n += 1;
+            remaining -= 1;
         }
         n += remaining;
         if n >= count {
@@ -432,9 +446,10 @@ fn shuffle_group(
     let mut total: u32 = weights.iter().sum();
     // The last address needs no draw.
     for n in 0..count.min(group.len() - 1) {
-        let drawn = match even {
-            true => draws.below((group.len() - n) as u32) as usize,
-            false => draw_with_total(&weights[n..], total, draws),
+        let drawn = if even {
+            draws.below((group.len() - n) as u32) as usize
+        } else {
+            draw_with_total(&weights[n..], total, draws)
         };
         group.swap(n, n + drawn);
         weights.swap(n, n + drawn);
@@ -463,6 +478,12 @@ impl CandidateLoads {
     #[inline(always)]
     fn scale_weight(&self, weight: u32, address: RankedAddress) -> u32 {
         Shedding::from_bits(self.0[address.index()]).scale_weight(weight)
+    }
+
+    /// Returns the [reduced weight](CandidateLoads::scale_weight) for a [`WeightScale`], which needs at least 1.
+    #[inline(always)]
+    fn target_weight(&self, weight: u32, address: RankedAddress) -> u32 {
+        self.scale_weight(weight, address).max(1)
     }
 
     #[inline(always)]

@@ -54,7 +54,8 @@ impl<'a> ServiceView<'a> {
     ) -> ServiceView<'a> {
         let mut view = ServiceView::of_compact(table, entry, zone, client_context);
         if let Some(ServiceSettings { ttl, external, internal, .. }) = entry.settings() {
-            (view.ttl, view.limits) = (ttl, if view.internal { internal } else { external });
+            view.ttl = ttl;
+            view.limits = if view.internal { internal } else { external };
         }
         if !view.unimpaired && drain_shortens_ttl(entry, view.cluster_states) {
             view.ttl = view.ttl.min(MIN_TTL);
@@ -122,6 +123,8 @@ impl<'a> ServiceView<'a> {
             if !candidate.is_for(self.internal) {
                 continue;
             }
+
+            // Add the state of the whole cluster, which the entry does not have.
             let mut shedding = candidate.shedding();
             let mut unresponsive = false;
             let mut is_held = false;
@@ -137,15 +140,19 @@ impl<'a> ServiceView<'a> {
                 if self.table.is_assumed_failed(&cluster_state.name) {
                     candidate = candidate.failed();
                 }
-                (shedding, unresponsive) =
-                    (shedding.combine(cluster_state.shedding()), cluster_state.is_unresponsive());
-                (is_held, drain_share) = (cluster_state.is_mass_unready(), cluster_state.drain_share());
+                shedding = shedding.combine(cluster_state.shedding());
+                unresponsive = cluster_state.is_unresponsive();
+                is_held = cluster_state.is_mass_unready();
+                drain_share = cluster_state.drain_share();
             }
+
+            // Imports are stored first, and a visible one hides all other candidates.
             if has_import || !candidate.is_visible_from(proximity) {
                 report(candidate, Err(invisibility(candidate, has_import)));
                 continue;
             }
             report(candidate, Ok(candidates.len()));
+
             max_penalty |= u8::from(unresponsive) * UNRESPONSIVE_PENALTY;
             let mut visible = VisibleCandidate::new(self.entry, candidate, proximity, shedding, unresponsive, is_held);
             visible.drain_share = visible.drain_share.max(drain_share);
@@ -161,9 +168,12 @@ impl<'a> ServiceView<'a> {
             candidates.push(visible);
             has_import = visible.has(flag::IMPORT);
         }
-        (scratch.has_shares, scratch.has_only_unlisted) = (false, false);
+
+        scratch.has_shares = false;
+        scratch.has_only_unlisted = false;
         if self.entry.has_groups() {
-            scratch.has_only_unlisted = !keep_active_group(candidates, draw) || self.awaits_other_clusters();
+            let has_active_group = keep_active_group(candidates, draw);
+            scratch.has_only_unlisted = !has_active_group || self.awaits_other_clusters();
             scratch.has_shares = apply_shares(candidates);
             (summary, is_loaded, has_several_addresses, has_aliases) = summarize_group(candidates);
             has_aliases &= !scratch.has_only_unlisted;
@@ -177,25 +187,30 @@ impl<'a> ServiceView<'a> {
         if self.internal && summary.has_ipv6() {
             self.keep_client_in_own_cluster(candidates, &mut summary);
         }
+
         scratch.is_simple = !self.entry.shares_addresses() && !has_pods && !has_several_addresses && max_penalty == 0;
-        (scratch.summary, scratch.max_penalty) = (summary, max_penalty);
-        (scratch.has_several_addresses, scratch.has_aliases) = (has_several_addresses, has_aliases);
+        scratch.summary = summary;
+        scratch.max_penalty = max_penalty;
+        scratch.has_several_addresses = has_several_addresses;
+        scratch.has_aliases = has_aliases;
         !scratch.candidates.is_empty()
     }
 
     /// Reports whether only a maintenance page has the name, while the cluster that serves it may be one that is not synced.
     fn awaits_other_clusters(&self) -> bool {
         self.table.has_unsynced_clusters()
-            && self.entry.candidates_for(self.selectors).all(|c| c.has_routing_flag(routing_flag::LAST_RESORT))
+            && self
+                .entry
+                .candidates_for(self.selectors)
+                .all(|candidate| candidate.has_routing_flag(routing_flag::LAST_RESORT))
     }
 
     #[inline(always)]
     fn keep_client_in_own_cluster(&self, candidates: &[VisibleCandidate], summary: &mut CandidateSummary) {
-        if let Some(own) = candidates.iter().find(|c| c.state.has_address() && c.is_working_own_cluster())
-            // The families of a gateway's load balancer say nothing about those of the pods that want to reach it.
-            && (!self.is_host || own.state.ipv4 && own.state.ipv6)
-        {
-            summary.keep_client_in(&own.state);
+        let Some(own_cluster) = candidates.iter().find(|candidate| candidate.keeps_client()) else { return };
+        // The families of a gateway's load balancer say nothing about those of the pods that want to reach it.
+        if !self.is_host || own_cluster.state.ipv4 && own_cluster.state.ipv6 {
+            summary.keep_client_in(&own_cluster.state);
         }
     }
 
@@ -216,8 +231,8 @@ impl<'a> ServiceView<'a> {
     ) -> impl Iterator<Item = (Option<Host<'a>>, PortList<'a>)> + use<'a> {
         let entry = self.entry;
         let hosts = candidate.pods.map(|at| entry.pods(at.get()).hosts()).into_iter().flatten();
-        let own = candidate.pods.is_none().then(|| (None, entry.ports(candidate.ports)));
-        own.into_iter().chain(hosts.map(|host| (Some(host), host.ports())))
+        let of_service = candidate.pods.is_none().then(|| (None, entry.ports(candidate.ports)));
+        of_service.into_iter().chain(hosts.map(|host| (Some(host), host.ports())))
     }
 
     /// Returns the TTL. It is short if the answer fails open (includes unavailable clusters), so that clients
@@ -235,7 +250,7 @@ impl<'a> ServiceView<'a> {
 fn drain_shortens_ttl(entry: ServiceEntry<'_>, cluster_states: &[ClusterState]) -> bool {
     let mut has_drained = false;
     let mut has_other = false;
-    for candidate in entry.candidates().filter(|c| !c.has(flag::IMPORT)) {
+    for candidate in entry.candidates().filter(|candidate| !candidate.has(flag::IMPORT)) {
         let state = &cluster_states[candidate.cluster().index()];
         if state.has_short_ttl() {
             return true;
@@ -260,16 +275,22 @@ fn invisibility(candidate: CandidateEntry, has_import: bool) -> Omission {
 /// and has aliases.
 fn summarize_group(candidates: &[VisibleCandidate]) -> (CandidateSummary, bool, bool, bool) {
     let mut summary = CandidateSummary::default();
-    let active = || candidates.iter().filter(|c| c.state.has_address());
-    active().for_each(|c| summary.add(&c.state));
-    let is_loaded = active().any(|c| c.shedding != Shedding::default());
-    (summary, is_loaded, active().any(VisibleCandidate::has_several_addresses), active().any(|c| c.aliases.is_some()))
+    let mut is_loaded = false;
+    let mut has_several_addresses = false;
+    let mut has_aliases = false;
+    for candidate in candidates.iter().filter(|candidate| candidate.state.has_address()) {
+        summary.add(&candidate.state);
+        is_loaded |= candidate.shedding != Shedding::default();
+        has_several_addresses |= candidate.has_several_addresses();
+        has_aliases |= candidate.aliases.is_some();
+    }
+    (summary, is_loaded, has_several_addresses, has_aliases)
 }
 
 /// Makes the clusters with shares equally near, except for the client's own. Returns false if the active group has none.
 fn apply_shares(candidates: &mut [VisibleCandidate]) -> bool {
     let mut has_shares = false;
-    for candidate in candidates.iter_mut().filter(|c| c.state.has_address() && c.has_share) {
+    for candidate in candidates.iter_mut().filter(|candidate| candidate.state.has_address() && candidate.has_share) {
         has_shares = true;
         if candidate.state.band != Band::OWN_CLUSTER {
             candidate.state.band = Band::new(DistanceRank::ELSEWHERE, false);
@@ -284,31 +305,41 @@ fn apply_shares(candidates: &mut [VisibleCandidate]) -> bool {
 /// an address is overloaded, load is ignored instead.
 #[cold]
 fn apply_shedding(candidates: &mut [VisibleCandidate], summary: &mut CandidateSummary) {
-    let with_address = || candidates.iter().filter(|c| c.state.has_address());
-    if with_address().all(|c| c.shedding.overloaded) {
-        candidates.iter_mut().for_each(|c| c.shedding = Shedding::default());
+    let mut with_address = candidates.iter().filter(|candidate| candidate.state.has_address());
+    if with_address.all(|candidate| candidate.shedding.overloaded) {
+        for candidate in candidates {
+            candidate.shedding = Shedding::default();
+        }
         return;
     }
-    for c in candidates.iter_mut() {
-        c.state.band = c.state.band.overloaded(c.shedding.overloaded);
-        c.weight = c.shedding.scale_weight(c.weight.into()) as u16;
+    for candidate in candidates.iter_mut() {
+        candidate.state.band = candidate.state.band.overloaded(candidate.shedding.overloaded);
+        candidate.weight = candidate.shedding.scale_weight(candidate.weight.into()) as u16;
     }
     summary.set_loaded();
-    summary.set_bands(candidates.iter().map(|c| &c.state));
+    summary.set_bands(candidates.iter().map(|candidate| &candidate.state));
 }
 
 /// Ranks suspect clusters (no probe reaches their addresses) behind all others. They keep their relative order.
 #[cold]
 fn move_suspects_last(candidates: &mut [VisibleCandidate], summary: &mut CandidateSummary) {
-    let others = candidates.iter().filter(|c| c.state.has_address() && !c.is_suspect());
-    let Some(last) = others.map(|c| c.state.band).max().filter(|_| !defect!(SuspectStaysInBand)) else { return };
-    let bit = |c: &VisibleCandidate| 1_u128 << c.state.band.number();
-    let suspect_bands = candidates.iter().filter(|c| c.is_suspect()).fold(0, |bands, c| bands | bit(c));
-    for c in candidates.iter_mut().filter(|c| c.is_suspect()) {
-        let better_suspect_bands = (suspect_bands & (bit(c) - 1)).count_ones() as u8;
-        c.state.band = last.later_by(1 + better_suspect_bands);
+    let others = candidates.iter().filter(|candidate| candidate.state.has_address() && !candidate.is_suspect());
+    let Some(last) = others.map(|candidate| candidate.state.band).max() else { return };
+    if defect!(SuspectStaysInBand) {
+        return;
     }
-    summary.set_bands(candidates.iter().map(|c| &c.state));
+
+    // Each band that has a suspect cluster gets a new band after the last one.
+    let mut suspect_bands = 0_u128;
+    for candidate in candidates.iter().filter(|candidate| candidate.is_suspect()) {
+        suspect_bands |= 1 << candidate.state.band.number();
+    }
+    for candidate in candidates.iter_mut().filter(|candidate| candidate.is_suspect()) {
+        let better_bands = (1 << candidate.state.band.number()) - 1;
+        let better_suspect_bands = (suspect_bands & better_bands).count_ones() as u8;
+        candidate.state.band = last.later_by(1 + better_suspect_bands);
+    }
+    summary.set_bands(candidates.iter().map(|candidate| &candidate.state));
 }
 
 /// Reusable buffers in which the clusters and addresses of one answer are selected and ordered.
@@ -372,19 +403,31 @@ impl Scratch {
     /// Load never moves clients to a cluster that no probe reaches.
     #[inline]
     pub fn swap_bands_by_load(&mut self, random: &mut Random, includes: impl Fn(&VisibleCandidate) -> bool) {
-        if self.summary.is_loaded() {
-            let Scratch { candidates, summary, .. } = self;
-            let includes = &|c: &VisibleCandidate| includes(c) && !c.is_suspect();
-            let candidates_in = |band: Band| candidates.iter().filter(move |c| c.state.band == band && includes(c));
-            let mut bands = summary.bands().filter(|band| candidates_in(*band).next().is_some());
-            if let (Some(best), Some(next)) = (bands.next(), bands.next()) {
-                let fraction = candidates_in(best).map(|c| c.shedding.fraction).min().unwrap_or(0);
-                if random.below(255) < u32::from(fraction) {
-                    summary.swap_bands(best, next);
-                }
-            }
+        if !self.summary.is_loaded() {
+            return;
+        }
+        let Scratch { candidates, summary, .. } = self;
+        let mut bands = summary.bands().filter(|band| reachable_in_band(candidates, *band, &includes).next().is_some());
+        let Some(best) = bands.next() else { return };
+        let Some(next) = bands.next() else { return };
+        let fractions = reachable_in_band(candidates, best, &includes).map(|candidate| candidate.shedding.fraction);
+        let fraction = fractions.min().unwrap_or(0);
+        if random.below(255) < u32::from(fraction) {
+            summary.swap_bands(best, next);
         }
     }
+}
+
+/// Returns the clusters of `band` that `includes` accepts and that are not suspect.
+#[inline]
+fn reachable_in_band<'s>(
+    candidates: &'s [VisibleCandidate],
+    band: Band,
+    includes: &impl Fn(&VisibleCandidate) -> bool,
+) -> impl Iterator<Item = &'s VisibleCandidate> {
+    candidates
+        .iter()
+        .filter(move |candidate| candidate.state.band == band && includes(candidate) && !candidate.is_suspect())
 }
 
 /// Returns the clusters that belong to `band` (a group of equally preferred clusters) and that `selection` includes.
@@ -393,5 +436,5 @@ pub(super) fn in_band(
     band: Band,
     selection: Selection,
 ) -> impl Iterator<Item = &VisibleCandidate> + Clone {
-    candidates.iter().filter(move |c| c.state.band == band && selection.includes(&c.state))
+    candidates.iter().filter(move |candidate| candidate.state.band == band && selection.includes(&candidate.state))
 }

@@ -61,34 +61,29 @@ impl<'a> RankedGateways<'a> {
         mut targets: impl ExactSizeIterator<Item = &'t mut [u8]>,
         random: &mut Random,
     ) {
-        let address = |gateway: RankedAddress, row: u32| {
-            let span = span(gateway, V4);
-            // Most gateways have one address of a family, which needs no division.
-            let index = if span.count == 1 { 0 } else { self.order.index(row, span.count) };
-            &self.octets[span.offset(index, V4) as usize..][..address_size(V4)]
-        };
         // The nearest gateway usually fills the answer alone, which needs no search for groups.
         if let [first, others @ ..] = gateways
             && others.first().is_none_or(|second| second.rank() != first.rank())
             && targets.len() <= span(*first, V4).count as usize
         {
             for (row, target) in (0..u32::MAX).zip(targets) {
-                target.copy_from_slice(address(*first, row));
+                target.copy_from_slice(self.address::<V4>(*first, row));
             }
             return;
         }
+
         let mut draws = Draws::new(random);
         for group in gateways.chunk_by(|a, b| a.rank() == b.rank()) {
             if let [gateway] = *group {
                 for (row, target) in (0..span(gateway, V4).count).zip(&mut targets) {
-                    target.copy_from_slice(address(gateway, row));
+                    target.copy_from_slice(self.address::<V4>(gateway, row));
                 }
             } else {
                 let mut buffer = [RankedAddress::default(); MAX_UNIFORM_CANDIDATES];
                 for row in 0..group.iter().map(|gateway| span(*gateway, V4).count).max().unwrap_or(0) {
                     let drawn = self.draw_row(group, V4, row, targets.len(), &mut buffer, &mut draws);
                     for (gateway, target) in drawn.iter().zip(&mut targets) {
-                        target.copy_from_slice(address(*gateway, row));
+                        target.copy_from_slice(self.address::<V4>(*gateway, row));
                     }
                 }
             }
@@ -96,6 +91,15 @@ impl<'a> RankedGateways<'a> {
                 return;
             }
         }
+    }
+
+    /// Returns the IPv4 (`V4`) or IPv6 address that a gateway contributes to `row`.
+    #[inline(always)]
+    fn address<const V4: bool>(&self, gateway: RankedAddress, row: u32) -> &'a [u8] {
+        let span = span(gateway, V4);
+        // Most gateways have one address of a family, which needs no division.
+        let index = if span.count == 1 { 0 } else { self.order.index(row, span.count) };
+        &self.octets[span.offset(index, V4) as usize..][..address_size(V4)]
     }
 
     /// Returns the gateways of `group` that have an address for `row`. The first `count` of them are in random order.

@@ -105,7 +105,6 @@ fn equal_prefix_length(ranked: &[RankedAddress], from: usize, key: impl Fn(Ranke
 /// many places.
 #[inline(always)]
 pub(super) fn sort(ranked: &mut [RankedAddress]) {
-    let in_order = |a: RankedAddress, b: RankedAddress| (RankedAddress(a.0.min(b.0)), RankedAddress(a.0.max(b.0)));
     match ranked {
         [] | [_] => {}
         [a, b] => (*a, *b) = in_order(*a, *b),
@@ -119,6 +118,12 @@ pub(super) fn sort(ranked: &mut [RankedAddress]) {
             sort_many(ranked);
         }
     }
+}
+
+/// Returns both addresses, the preferred one first.
+#[inline(always)]
+fn in_order(a: RankedAddress, b: RankedAddress) -> (RankedAddress, RankedAddress) {
+    (RankedAddress(a.0.min(b.0)), RankedAddress(a.0.max(b.0)))
 }
 
 // Kept out of line, so that the common case needs fewer registers.
