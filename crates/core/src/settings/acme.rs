@@ -51,37 +51,46 @@ pub struct AcmeStorage {
 }
 
 impl AcmeKey {
+    /// Reads an entry of `keys`. `used` has the names of the earlier entries.
+    fn read(at: &Key<'_>, zones: &[ZoneConfig], used: &mut HashMap<String, String>) -> AcmeKey {
+        // An invalid name is empty and already has an error.
+        let name = at.required("name").parse(key_name).unwrap_or_default();
+        if !name.is_empty()
+            && let Some(first) = earlier_use(used, name.clone(), &at.path)
+        {
+            at.key("name").report(format!("the key {name} is listed twice, first as {first}"));
+        }
+
+        let file = at.required("secretFile");
+        let secret = file.relative_path().and_then(|path| file.check(at.document.machine.tsig_secret(&path)));
+        let suffixes = at.required("suffixes").values(256, "suffixes", |text| suffix(text, zones));
+        at.key("suffixes").report_if(at.key("suffixes").is_empty_list(), "at least one suffix is needed");
+        AcmeKey { name, secret: secret.unwrap_or_default(), suffixes }
+    }
+
     pub fn config_map_name(&self) -> String {
         format!("acme.{}", self.name)
     }
 }
 
 impl AcmeConfig {
-    /// Reads the section `acme`. This instance runs in the cluster `own`.
+    /// Reads the section `acme`. This instance runs in `own_cluster`.
     pub(super) fn read(
         at: &Key<'_>,
         zones: &[ZoneConfig],
         clusters: &[ClusterConfig],
-        own: Option<ClusterId>,
+        own_cluster: Option<ClusterId>,
     ) -> AcmeConfig {
         let mut used = HashMap::new();
-        let read_key = |at: &Key<'_>| {
-            let name = at.required("name").parse(key_name).unwrap_or_default();
-            if let Some(first) = earlier_use(&mut used, name.clone(), &at.path).filter(|_| !name.is_empty()) {
-                at.key("name").report(format!("the key {name} is listed twice, first as {first}"));
-            }
-            let file = at.required("secretFile");
-            let secret = file.relative_path().and_then(|path| file.check(at.document.machine.tsig_secret(&path)));
-            let suffixes = at.required("suffixes").values(256, "suffixes", |text| suffix(text, zones));
-            at.key("suffixes").report_if(at.key("suffixes").is_empty_list(), "at least one suffix is needed");
-            AcmeKey { name, secret: secret.unwrap_or_default(), suffixes }
-        };
-        let keys = at.required("keys").list(MAX_ACME_KEYS, "keys").iter().map(read_key).collect();
+        let entries = at.required("keys").list(MAX_ACME_KEYS, "keys");
+        let keys = entries.iter().map(|entry| AcmeKey::read(entry, zones, &mut used)).collect();
         at.key("keys").report_if(at.key("keys").is_empty_list(), "at least one key is needed");
-        let own_cluster = own.filter(|id| clusters[id.index()].can_store_challenges());
+
+        let own_cluster = own_cluster.filter(|id| clusters[id.index()].can_store_challenges());
         let has_peers = clusters.iter().any(|cluster| cluster.source.peer().is_some());
+        let has_api_servers = clusters.iter().any(|cluster| cluster.source.is_api_server());
         at.report_if(
-            own_cluster.is_none() && !has_peers && clusters.iter().any(|cluster| cluster.source.is_api_server()),
+            own_cluster.is_none() && !has_peers && has_api_servers,
             "the top-level key `cluster` must name the cluster that stores this instance's updates: one with an API \
              server that exports Services or votes",
         );
@@ -103,6 +112,7 @@ fn key_name(text: &str) -> Result<String, String> {
         .map_err(|_| is_not(text, "a key name: letters, digits and inner hyphens or dots, as in cert-manager"))
 }
 
+/// Parses a suffix of a key. Its closest enclosing zone must be able to serve the challenges.
 fn suffix(text: &str, zones: &[ZoneConfig]) -> Result<Name, String> {
     let name = zone_name(text).map_err(|_| is_not(text, "a domain name without a wildcard, as in shop.example.com"))?;
     let zone = zones.iter().filter(|zone| name.is_at_or_below(&zone.name)).max_by_key(|zone| zone.name.label_count());

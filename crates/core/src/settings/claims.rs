@@ -56,6 +56,7 @@ impl ClaimRule {
             "an empty list would allow no cluster; leave the key out to allow all clusters",
         );
         let clusters = list.values(MAX_CLUSTERS, "clusters", |name| {
+            // A Secret can register a cluster with any name.
             if !known.has_secrets {
                 known.find(name)?;
             }
@@ -78,10 +79,14 @@ impl ClaimRule {
     /// Returns how specific the rule is for a name, or `None` if it does not apply. Among suffixes of equal length, a
     /// literal one is more specific than one with `$namespace`.
     fn specificity(&self, name: &Name, namespace: &Label) -> Option<(usize, bool)> {
-        let applies = name.is_at_or_below(&self.suffix)
-            && (!self.per_namespace
-                || self.suffix.child(namespace.as_bytes()).is_ok_and(|own| name.is_at_or_below(&own)));
-        applies.then(|| (self.suffix.label_count() + usize::from(self.per_namespace), !self.per_namespace))
+        if !name.is_at_or_below(&self.suffix) {
+            return None;
+        }
+        if !self.per_namespace {
+            return Some((self.suffix.label_count(), true));
+        }
+        let namespace_domain = self.suffix.child(namespace.as_bytes()).ok()?;
+        name.is_at_or_below(&namespace_domain).then_some((self.suffix.label_count() + 1, false))
     }
 
     fn includes(&self, claimant: Claimant<'_>) -> bool {
@@ -120,7 +125,12 @@ pub fn check_claim(rules: &[ClaimRule], zone: &Name, name: &Name, claimant: Clai
         let rule = format!("{{suffix: {suffix}, namespaces: [{}]}}", claimant.namespace);
         return Err(Reason::ClaimNotAllowed { zone: zone.to_string(), rule });
     }
-    let Some(parent) = name.parent().filter(|_| name.labels().next() == Some(b"*")) else { return Ok(()) };
+
+    let is_wildcard = name.labels().next() == Some(b"*");
+    if !is_wildcard {
+        return Ok(());
+    }
+    let Some(parent) = name.parent() else { return Ok(()) };
     let mut below = rules.iter().filter(|rule| rule.suffix != parent && rule.suffix.is_at_or_below(&parent));
     match below.find(|rule| !rule.per_namespace && !is_allowed(rules, &rule.suffix, claimant)) {
         Some(rule) => Err(Reason::CoversReserved { suffix: rule.suffix.to_string() }),
@@ -128,10 +138,14 @@ pub fn check_claim(rules: &[ClaimRule], zone: &Name, name: &Name, claimant: Clai
     }
 }
 
+/// Reports whether one of the most specific rules for `name` includes the claimant.
 fn is_allowed(rules: &[ClaimRule], name: &Name, claimant: Claimant<'_>) -> bool {
-    let verdict = |rule: &ClaimRule| Some((rule.specificity(name, claimant.namespace)?, rule.includes(claimant)));
+    let verdicts = rules.iter().filter_map(|rule| {
+        let specificity = rule.specificity(name, claimant.namespace)?;
+        Some((specificity, rule.includes(claimant)))
+    });
     // Among equally specific rules, the maximum is one that includes the claimant.
-    rules.iter().filter_map(verdict).max().is_some_and(|(_, is_included)| is_included)
+    verdicts.max().is_some_and(|(_, is_included)| is_included)
 }
 
 #[cfg(test)]

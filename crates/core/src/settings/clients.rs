@@ -27,12 +27,15 @@ pub struct ClientSelector {
 impl ClientRule {
     /// Reads the entries of `clients`. Returns `None` if the key is not set.
     pub(super) fn read_all(at: &Key<'_>, clusters: &ClusterNames<'_>) -> Option<Vec<ClientRule>> {
-        let read = |at: &Key<'_>| {
-            let clients = ClientSelector::read(at);
-            Some(ClientRule { clients, order: TrafficOrder::read(&at.required("order"), clusters)? })
-        };
-        let rules = at.list(ClientSelector::MAX_DISTINCT, "entries").iter().filter_map(read).collect();
+        let entries = at.list(ClientSelector::MAX_DISTINCT, "entries");
+        let rules = entries.iter().filter_map(|entry| ClientRule::read(entry, clusters)).collect();
         at.is_set().then_some(rules)
+    }
+
+    fn read(at: &Key<'_>, clusters: &ClusterNames<'_>) -> Option<ClientRule> {
+        let clients = ClientSelector::read(at);
+        let order = TrafficOrder::read(&at.required("order"), clusters)?;
+        Some(ClientRule { clients, order })
     }
 }
 

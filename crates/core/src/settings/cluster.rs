@@ -73,6 +73,7 @@ impl ClusterConfig {
         );
         let region = at.key("region").parse(topology).map(Region);
         let zones = at.key("availabilityZones").values(MAX_AVAILABILITY_ZONES, "availability zones", topology);
+
         let mut export = ExportRule::read(&at.key("export"));
         let mut ingress = IngressRanges::read(at);
         if source.has_addresses() || source == ClusterSource::Reader {
@@ -83,15 +84,13 @@ impl ClusterConfig {
             }
             export = ExportRule::Nothing;
         }
+        // The operator has listed these addresses, so they need no range in `ingressCidrs`.
         if let ClusterSource::Addresses { ips, .. } = &source {
-            ips.iter().for_each(|ip| ingress.permit(*ip));
+            for ip in ips {
+                ingress.permit(*ip);
+            }
         }
-        let read_client = |item: Key<'a>| {
-            let advice = "; if all clients of a listener are inside one cluster, use `view: {internal: ...}`";
-            let cidr = item.parse(|text| partial_cidr(text, advice))?;
-            clients.push((cidr, item));
-            Some(cidr)
-        };
+
         ClusterConfig {
             name,
             source,
@@ -99,12 +98,7 @@ impl ClusterConfig {
             region,
             availability_zones: zones.into_iter().map(AvailabilityZone).collect(),
             network: at.key("network").parse(topology).map(Network),
-            client_cidrs: at
-                .key("clientCidrs")
-                .distinct(MAX_CIDRS, "CIDRs")
-                .into_iter()
-                .filter_map(read_client)
-                .collect(),
+            client_cidrs: read_client_cidrs(&at.key("clientCidrs"), clients),
             ingress,
             export,
             namespaces: Namespaces::read(
@@ -200,9 +194,22 @@ impl Namespaces {
     pub fn allows(&self, namespace: &str) -> bool {
         match self {
             Namespaces::All => true,
-            Namespaces::Only(list) => list.binary_search_by(|l| l.as_str().cmp(namespace)).is_ok(),
+            Namespaces::Only(list) => list.binary_search_by(|label| label.as_str().cmp(namespace)).is_ok(),
         }
     }
+}
+
+/// Reads the `clientCidrs` of a cluster. Also adds each with its key to `clients`, for the check for overlaps.
+fn read_client_cidrs<'a>(at: &Key<'a>, clients: &mut Vec<(IpNet, Key<'a>)>) -> Vec<IpNet> {
+    let advice = "; if all clients of a listener are inside one cluster, use `view: {internal: ...}`";
+    let mut cidrs = Vec::new();
+    for item in at.distinct(MAX_CIDRS, "CIDRs") {
+        if let Some(cidr) = item.parse(|text| partial_cidr(text, advice)) {
+            cidrs.push(cidr);
+            clients.push((cidr, item));
+        }
+    }
+    cidrs
 }
 
 pub(super) fn read_weight(at: &Key<'_>) -> u16 {
@@ -225,30 +232,39 @@ pub(super) struct ClusterNames<'a> {
 impl<'a> ClusterNames<'a> {
     /// Collects the names in the entries of `clusters`.
     pub fn new(entries: &[Key<'a>], has_secrets: bool) -> ClusterNames<'a> {
-        let has_cidrs = |at: &Key<'_>| at.key("clientCidrs").if_set().is_some_and(|at| !at.is_empty_list());
-        let name = |at: &Key<'a>| at.key("name").text().unwrap_or_default();
-        ClusterNames {
-            configured: entries.iter().map(name).collect(),
-            with_addresses: entries.iter().filter(|at| at.key("addresses").is_set()).map(name).collect(),
-            has_secrets,
-            has_client_cidrs: entries.iter().any(has_cidrs),
+        let mut names = ClusterNames { has_secrets, ..ClusterNames::default() };
+        for entry in entries {
+            let name = entry.key("name").text().unwrap_or_default();
+            names.configured.push(name);
+            if entry.key("addresses").is_set() {
+                names.with_addresses.push(name);
+            }
+            let cidrs = entry.key("clientCidrs");
+            if cidrs.is_set() && !cidrs.is_empty_list() {
+                names.has_client_cidrs = true;
+            }
         }
+        names
     }
 
     /// Reads the name of one of `clusters`, and returns the access to its API server, or a placeholder after an error.
     pub fn read_api(&self, at: &Key<'_>, clusters: &[ClusterConfig]) -> ClusterSource {
-        let source = at.parse(|name| match &clusters[self.find(name)?.index()].source {
-            source if source.is_api_server() => Ok(source.clone()),
-            _ => Err(format!("{} has no API server, but one is needed", quoted(name))),
+        let source = at.parse(|name| {
+            let cluster = &clusters[self.find(name)?.index()];
+            if !cluster.source.is_api_server() {
+                return Err(format!("{} has no API server, but one is needed", quoted(name)));
+            }
+            Ok(cluster.source.clone())
         });
         source.unwrap_or(ClusterSource::InCluster)
     }
 
     /// Returns the id of the configured cluster with this name.
     pub fn find(&self, name: &str) -> Result<ClusterId, String> {
-        let found = (0..).map(ClusterId).zip(&self.configured).find(|(_, known)| **known == name);
-        let unknown = || format!("there is no cluster {}; {}", quoted(name), suggestion(name, &self.configured));
-        found.map(|(id, _)| id).ok_or_else(unknown)
+        match (0..).map(ClusterId).zip(&self.configured).find(|(_, known)| **known == name) {
+            Some((id, _)) => Ok(id),
+            None => Err(format!("there is no cluster {}; {}", quoted(name), suggestion(name, &self.configured))),
+        }
     }
 }
 
@@ -292,17 +308,17 @@ impl DistinctClusters {
 /// Two CIDRs are either nested or disjoint. After sorting by network address, wider ones first, each CIDR therefore only
 /// needs a comparison with the last CIDR that was not nested in another.
 fn check_overlapping_clients(cidrs: &[(IpNet, Key<'_>)]) {
-    let mut order: Vec<usize> = (0..cidrs.len()).collect();
-    order.sort_by_key(|&i| (cidrs[i].0.network(), cidrs[i].0.prefix_len()));
-    let mut outer: Option<usize> = None;
-    for i in order {
-        match outer {
-            Some(wide) if cidrs[wide].0.contains(&cidrs[i].0) => {
-                let (early, first) = &cidrs[wide.min(i)];
-                let (late, at) = &cidrs[wide.max(i)];
-                at.report(format!("{late} overlaps {early} of {}", first.path));
+    let mut sorted: Vec<usize> = (0..cidrs.len()).collect();
+    sorted.sort_by_key(|&index| (cidrs[index].0.network(), cidrs[index].0.prefix_len()));
+    let mut last_outer: Option<usize> = None;
+    for index in sorted {
+        match last_outer {
+            Some(outer) if cidrs[outer].0.contains(&cidrs[index].0) => {
+                let (earlier, earlier_key) = &cidrs[outer.min(index)];
+                let (later, later_key) = &cidrs[outer.max(index)];
+                later_key.report(format!("{later} overlaps {earlier} of {}", earlier_key.path));
             }
-            _ => outer = Some(i),
+            _ => last_outer = Some(index),
         }
     }
 }

@@ -107,6 +107,12 @@ pub enum Form {
     AnyKeys,
 }
 
+impl Form {
+    fn key_name(&self) -> Option<&'static str> {
+        if let Form::Key(name) = self { Some(name) } else { None }
+    }
+}
+
 /// State of reading one configuration file, including the problems found so far.
 pub struct Document<'a> {
     /// Path of the file. Relative paths in the file start from its directory.
@@ -189,8 +195,14 @@ impl<'a> Key<'a> {
     /// Returns the name and the value of each key of a mapping whose keys the user chooses.
     pub fn entries(&self) -> Vec<(&'a str, Key<'a>)> {
         self.accept(Form::AnyKeys);
-        let entry = |(key, value): &'a (Node, Node)| Some((self.child("?", Some(key)).text()?, value));
-        self.pairs().iter().filter_map(entry).map(|(name, value)| (name, self.child(name, Some(value)))).collect()
+        let mut entries = Vec::new();
+        for (key, value) in self.pairs() {
+            // A key that is not a text has no name, so its error shows `?` in the path.
+            if let Some(name) = self.child("?", Some(key)).text() {
+                entries.push((name, self.child(name, Some(value))));
+            }
+        }
+        entries
     }
 
     /// Returns the items of a list, but at most `limit`. `what` names them in the error.
@@ -206,12 +218,16 @@ impl<'a> Key<'a> {
 
     /// Returns at most `limit` items of a list of texts, and reports duplicates. `what` names the items in errors.
     pub fn distinct(&self, limit: usize, what: &str) -> Vec<Key<'a>> {
-        let mut items = self.list(limit, what);
+        let mut items = Vec::new();
         let mut seen = HashSet::new();
-        items.retain(|item| {
-            item.parse(|text| if seen.insert(text) { Ok(()) } else { Err(format!("{} is listed twice", quoted(text))) })
-                .is_some()
-        });
+        for item in self.list(limit, what) {
+            let Some(text) = item.text() else { continue };
+            if seen.insert(text) {
+                items.push(item);
+            } else {
+                item.report(format!("{} is listed twice", quoted(text)));
+            }
+        }
         items
     }
 
@@ -243,9 +259,8 @@ impl<'a> Key<'a> {
 
     /// Returns a whole number within `range`, which `N` can represent. `unit` follows the range in the error.
     pub fn number<N: TryFrom<u64>>(&self, range: RangeInclusive<u64>, unit: &str) -> Option<N> {
-        let is_whole = |number: &f64| number.fract() == 0.0 && (0.0..u64::MAX as f64).contains(number);
-        let whole = |value: &Value| value.number().filter(is_whole).map(|number| number as u64);
-        self.in_range(self.typed(Form::Number(range.clone()), "a whole number, 0 or more", whole)?, range, unit)
+        let number = self.typed(Form::Number(range.clone()), "a whole number, 0 or more", Value::whole_number)?;
+        self.in_range(number, range, unit)
     }
 
     /// Returns a number of seconds within `range`. It is written without a unit, or as a duration such as `5m`.
@@ -280,17 +295,14 @@ impl<'a> Key<'a> {
     /// itself.
     pub fn word<T: Copy>(&self, choices: &[(&'static str, T)]) -> Option<T> {
         let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
-        let is_word = |choice: &str| choice.starts_with(char::is_lowercase);
-        words.iter().filter(|word| is_word(word)).for_each(|word| self.accept(Form::Word(word)));
-        let value = &self.node?.value;
-        let chosen = choices.iter().find(|(choice, _)| match value {
-            Value::Scalar(text, number) => {
-                (is_word(choice) && choice == text) || (*choice == "NUMBER" && number.is_some())
+        for word in &words {
+            if is_keyword(word) {
+                self.accept(Form::Word(word));
             }
-            Value::List(_) => *choice == "[...]",
-            Value::Map(_) => choice.starts_with('{'),
-            Value::Null { .. } => false,
-        });
+        }
+
+        let value = &self.node?.value;
+        let chosen = choices.iter().find(|(choice, _)| value.matches_choice(choice));
         if chosen.is_none() {
             let text = value.text().unwrap_or_default();
             // `internal` lacks the rest of `{internal: CLUSTER}`, and is no misspelling of `external`.
@@ -363,7 +375,13 @@ impl<'a> Key<'a> {
 
     /// Returns the value of `result`, or reports its error.
     pub fn check<T>(&self, result: Result<T, impl Display>) -> Option<T> {
-        result.map_err(|error| self.report(error)).ok()
+        match result {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.report(error);
+                None
+            }
+        }
     }
 
     /// Records an error at this key if `count` exceeds `limit`. `what` names the counted things in the message.
@@ -373,10 +391,8 @@ impl<'a> Key<'a> {
 
     fn record(&self, severity: Severity, message: String) {
         let position = self.node.and_then(|node| node.position);
-        self.document
-            .problems
-            .borrow_mut()
-            .push((severity, ConfigProblem { position, key: self.path.clone(), message }));
+        let problem = ConfigProblem { position, key: self.path.clone(), message };
+        self.document.problems.borrow_mut().push((severity, problem));
     }
 
     fn accept(&self, form: Form) {
@@ -425,12 +441,14 @@ impl<'a> Key<'a> {
     /// Reports the keys at and below this one as unknown if the code that reads the settings never requested them.
     fn report_unknown_keys(&self) {
         let forms = self.document.forms.borrow();
-        let Some((forms, node)) = forms.get(&self.path).zip(self.node) else { return };
-        let name = |form: &Form| if let Form::Key(name) = form { Some(*name) } else { None };
-        let known: Vec<&str> = forms.iter().filter_map(name).collect();
+        let Some(forms) = forms.get(&self.path) else { return };
+        let Some(node) = self.node else { return };
+        let known: Vec<&str> = forms.iter().filter_map(Form::key_name).collect();
         match &node.value {
             Value::List(items) => {
-                items.iter().enumerate().for_each(|(i, item)| self.item(i, item).report_unknown_keys())
+                for (index, item) in items.iter().enumerate() {
+                    self.item(index, item).report_unknown_keys();
+                }
             }
             Value::Map(pairs) if !known.is_empty() && !forms.contains(&Form::AnyKeys) => {
                 for (key, value) in pairs {
@@ -457,4 +475,27 @@ impl Value {
     fn number(&self) -> Option<f64> {
         if let Value::Scalar(text, number) = self { number.or_else(|| text.parse().ok()) } else { None }
     }
+
+    /// Returns the number if it has no fraction and is not negative.
+    fn whole_number(&self) -> Option<u64> {
+        let number = self.number()?;
+        let is_whole = number.fract() == 0.0 && (0.0..u64::MAX as f64).contains(&number);
+        is_whole.then_some(number as u64)
+    }
+
+    /// Reports whether this value selects a choice of [`Key::word`].
+    fn matches_choice(&self, choice: &str) -> bool {
+        match self {
+            Value::Scalar(text, _) if is_keyword(choice) => choice == text,
+            Value::Scalar(_, number) => choice == "NUMBER" && number.is_some(),
+            Value::List(_) => choice == "[...]",
+            Value::Map(_) => choice.starts_with('{'),
+            Value::Null { .. } => false,
+        }
+    }
+}
+
+/// Reports whether a choice of [`Key::word`] is a keyword, as opposed to a placeholder such as `NUMBER`.
+fn is_keyword(choice: &str) -> bool {
+    choice.starts_with(char::is_lowercase)
 }

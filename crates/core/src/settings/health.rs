@@ -25,17 +25,22 @@ impl HealthConfig {
     pub(super) fn read(at: &Key<'_>) -> HealthConfig {
         let quorum = at.key("quorum").word(&[("local", QuorumConfig::Local), ("majority", QuorumConfig::Majority)]);
         let interval = at.key("interval").duration(PROBE_INTERVALS.start().as_secs()..=PROBE_INTERVALS.end().as_secs());
-        let probes = |name, default| {
-            NonZeroU8::new(at.key(name).number(1..=100, "probes").unwrap_or(default)).expect("the range starts at 1")
-        };
         HealthConfig {
             interval,
             // An address has only one probe at a time, so the timeout cannot exceed the interval.
             timeout: at.key("timeout").duration(1..=interval.unwrap_or(MAX_DEFAULT_INTERVAL).as_secs()),
-            thresholds: ProbeThresholds { fall: probes("fall", 3), rise: probes("rise", 2) },
+            thresholds: ProbeThresholds {
+                fall: read_threshold(&at.key("fall"), 3),
+                rise: read_threshold(&at.key("rise"), 2),
+            },
             quorum: quorum.unwrap_or(QuorumConfig::Local),
         }
     }
+}
+
+fn read_threshold(at: &Key<'_>, default: u8) -> NonZeroU8 {
+    let probes = at.number(1..=100, "probes").unwrap_or(default);
+    NonZeroU8::new(probes).expect("the range starts at 1")
 }
 
 /// Numbers of consecutive probe results that change a vote.

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
-use super::values::{cidr, earlier_use, is_not};
+use super::values::{cidr, ip_address, read_unique_cidr};
 use super::{Key, MAX_CIDRS};
 use crate::location::is_special_purpose;
 
@@ -46,19 +46,9 @@ impl IngressRanges {
     /// Reads `ingressCidrs`, `insideIngressCidrs` and `globalIngressCidrs` of a cluster or of `clusterSecrets`.
     pub(super) fn read(at: &Key<'_>) -> IngressRanges {
         let mut declared = HashMap::new();
-        let mut read_special = |name| {
-            let read_item = |item: &Key<'_>| {
-                let cidr = item.parse(special_cidr)?;
-                if let Some(first) = earlier_use(&mut declared, cidr, &item.path) {
-                    item.report(format!("{cidr} overlaps {cidr} of {first}"));
-                }
-                Some(cidr)
-            };
-            at.key(name).distinct(MAX_CIDRS, "CIDRs").iter().filter_map(read_item).collect()
-        };
         IngressRanges {
-            everywhere: read_special("ingressCidrs"),
-            inside_clusters: read_special("insideIngressCidrs"),
+            everywhere: read_special_cidrs(&at.key("ingressCidrs"), &mut declared),
+            inside_clusters: read_special_cidrs(&at.key("insideIngressCidrs"), &mut declared),
             global: at.key("globalIngressCidrs").unless_all().map(|at| at.values(MAX_CIDRS, "CIDRs", global_cidr)),
         }
     }
@@ -107,6 +97,12 @@ fn longest_prefix(ranges: &[IpNet], address: IpAddr) -> Option<u8> {
     ranges.iter().filter(|range| range.contains(&address)).map(IpNet::prefix_len).max()
 }
 
+/// Reads a list of special-purpose ranges. `declared` has the ranges of the earlier lists, which must not be repeated.
+fn read_special_cidrs(at: &Key<'_>, declared: &mut HashMap<IpNet, String>) -> Vec<IpNet> {
+    let items = at.distinct(MAX_CIDRS, "CIDRs");
+    items.iter().filter_map(|item| read_unique_cidr(item, special_cidr, declared)).collect()
+}
+
 /// Parses a range of special-purpose addresses (RFC 6890). Declaring globally routable addresses in this way would
 /// have no effect, because they are published anyway.
 fn special_cidr(text: &str) -> Result<IpNet, String> {
@@ -137,7 +133,7 @@ fn global_cidr(text: &str) -> Result<IpNet, String> {
 
 /// Parses an address that the operator configured for a service or a cluster.
 pub(super) fn published_address(text: &str) -> Result<IpAddr, String> {
-    let address: IpAddr = text.parse().map_err(|_| is_not(text, "an IP address"))?;
+    let address = ip_address(text)?;
     match UNPUBLISHABLE.iter().find(|(range, _)| range.contains(&address)) {
         Some((_, kind)) => Err(format!("{address} is {kind} and never published")),
         None => Ok(address),

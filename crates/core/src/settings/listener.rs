@@ -67,8 +67,8 @@ impl XdpSettings {
         // `xdp: true` looks like a switch, but would name an interface that does not exist.
         let is_switch = interface.to_ascii_lowercase().parse::<bool>().is_ok() || interface.parse::<u64>().is_ok();
         at.report_if(is_switch && !at.is_mapping(), "expected the name of a network interface, or `{interface: NAME}`");
-        let is_allowed = |c: u8| c.is_ascii_graphic() && !b"/:".contains(&c);
-        if !(1..16).contains(&interface.len()) || !interface.bytes().all(is_allowed) {
+        let has_valid_characters = interface.bytes().all(|byte| byte.is_ascii_graphic() && !b"/:".contains(&byte));
+        if !(1..16).contains(&interface.len()) || !has_valid_characters {
             let syntax = "it has 1 to 15 characters, without `/`, `:` and spaces";
             at.report(is_not(interface, &format!("the name of a network interface, as in eth0: {syntax}")));
         }
@@ -95,7 +95,10 @@ impl Listeners {
             listeners.all.push(Listener::new(DEFAULT_LISTENER, ViewRule::Fixed(View::External)));
             listeners.keys.push("the default listener".to_owned());
         }
-        let count = entries.iter().map(|at| listeners.read_entry(at, clusters, in_pod)).sum();
+        let mut count = 0;
+        for entry in &entries {
+            count += listeners.read_entry(entry, clusters, in_pod);
+        }
         at.check_count(count, MAX_ADDRESSES, "addresses of listeners");
         listeners
     }
@@ -110,12 +113,12 @@ impl Listeners {
             client_subnet && view.is_internal(),
             "`clientSubnet: true` is not possible with an internal view: all its clients are inside one cluster",
         );
-        let proxy = |text: &str| partial_cidr(text, ", so anyone could forge a source address: list only the proxies");
-        let proxies: Arc<[IpNet]> = at.key("proxyProtocol").values(MAX_CIDRS, "CIDRs", proxy).into();
+        let proxies: Arc<[IpNet]> = at.key("proxyProtocol").values(MAX_CIDRS, "CIDRs", proxy_cidr).into();
         let tls = TlsSettings::read(at, view, !proxies.is_empty()).map(Arc::new);
         let has_client_ca = tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
         let is_protected = at.key("protected").flag().unwrap_or(false) || has_client_ca;
         let xdp = XdpSettings::read(&at.key("xdp"));
+
         for at in addresses.iter().take(MAX_ADDRESSES - self.all.len()) {
             let Some(address) = at.parse(socket_address) else { continue };
             let policy = ListenerPolicy { view, client_subnet };
@@ -125,8 +128,9 @@ impl Listeners {
                 let reason = "the XDP program cannot tell which addresses belong to this host";
                 at.report(format!("`xdp` needs a single address instead of {address}: {reason}"));
             }
-            let leak = Leak::find(address.ip(), view, in_pod).filter(|_| !is_protected);
-            self.exposed.extend(leak.map(|leak| ExposedListener { key: at.path.clone(), address, leak }));
+            if !is_protected && let Some(leak) = Leak::find(address.ip(), view, in_pod) {
+                self.exposed.push(ExposedListener { key: at.path.clone(), address, leak });
+            }
             self.all.push(listener);
             self.keys.push(at.path.clone());
         }
@@ -139,26 +143,29 @@ impl Listeners {
     /// Reports an error if the network interface of `xdp` has too many XDP listeners, or they differ in the option `copy`.
     fn check_interface(&self, xdp: &XdpSettings, at: &Key<'_>) {
         let name = &xdp.interface;
-        let users = || self.all.iter().filter_map(|other| other.xdp.as_ref()).filter(|other| other.interface == *name);
+        let all_settings = self.all.iter().filter_map(|listener| listener.xdp.as_ref());
+        let on_interface: Vec<&XdpSettings> = all_settings.filter(|settings| settings.interface == *name).collect();
         at.report_if(
-            users().any(|other| other.copy != xdp.copy),
+            on_interface.iter().any(|settings| settings.copy != xdp.copy),
             format!("another listener uses {name:.80} with another value of `copy`; all listeners of an interface must agree"),
         );
-        at.check_count(users().count(), MAX_XDP_ADDRESSES, "addresses on one interface");
+        at.check_count(on_interface.len(), MAX_XDP_ADDRESSES, "addresses on one interface");
     }
 
     /// Reports a configuration error at `at` if `address` conflicts with the address of an earlier listener.
     /// `is_dual_stack` is true if `address` is `[::]` and also accepts IPv4.
     fn check_overlap(&self, address: SocketAddr, protocol: Protocol, is_dual_stack: bool, at: &Key<'_>) {
-        let overlaps = |other: SocketAddr| {
-            let is_wildcard = address.ip().is_unspecified() || other.ip().is_unspecified();
-            let shares_family = address.is_ipv4() == other.is_ipv4() || is_dual_stack;
-            address.port() == other.port() && (address.ip() == other.ip() || (is_wildcard && shares_family))
-        };
-        let mut competitors =
-            self.all.iter().zip(&self.keys).filter(|(other, _)| protocol.competes_with(other.protocol()));
-        if let Some((other, key)) = competitors.find(|(other, _)| overlaps(other.address)) {
-            at.report(format!("{address} overlaps {} of {key}", other.address));
+        for (listener, key) in self.all.iter().zip(&self.keys) {
+            let taken = listener.address;
+            if taken.port() != address.port() || !protocol.competes_with(listener.protocol()) {
+                continue;
+            }
+            let is_wildcard = address.ip().is_unspecified() || taken.ip().is_unspecified();
+            let shares_family = address.is_ipv4() == taken.is_ipv4() || is_dual_stack;
+            if address.ip() == taken.ip() || (is_wildcard && shares_family) {
+                at.report(format!("{address} overlaps {taken} of {key}"));
+                return;
+            }
         }
     }
 
@@ -189,7 +196,8 @@ fn read_view(at: &Key<'_>, clusters: &ClusterNames<'_>) -> Option<ViewRule> {
         ("{internal: CLUSTER}", None),
     ];
     let Some(view) = at.word(&choices)? else {
-        return at.required("internal").parse(|name| clusters.find(name)).map(|id| ViewRule::Fixed(View::Internal(id)));
+        let cluster = at.required("internal").parse(|name| clusters.find(name))?;
+        return Some(ViewRule::Fixed(View::Internal(cluster)));
     };
     at.report_if(
         view == ViewRule::BySource && !clusters.has_client_cidrs,
@@ -198,10 +206,14 @@ fn read_view(at: &Key<'_>, clusters: &ClusterNames<'_>) -> Option<ViewRule> {
     Some(view)
 }
 
+fn proxy_cidr(text: &str) -> Result<IpNet, String> {
+    partial_cidr(text, ", so anyone could forge a source address: list only the proxies")
+}
+
 /// Parses a host name of the admin interface, and returns it in lower case and without a final dot.
 fn admin_host(text: &str) -> Result<String, String> {
     let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
     let is_valid = Name::parse(&name).is_ok() && are_labels(&name) && name.parse::<IpAddr>().is_err();
     let expected = "a host name without a port, as in signpost.example.com (IP addresses need no entry)";
-    is_valid.then_some(name).ok_or_else(|| is_not(text, expected))
+    if is_valid { Ok(name) } else { Err(is_not(text, expected)) }
 }

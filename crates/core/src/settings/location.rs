@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use ipnet::IpNet;
 
-use super::values::{cidr, earlier_use, is_not, quoted, suggestion, topology};
+use super::values::{cidr, earlier_use, is_not, quoted, read_unique_cidr, suggestion, topology};
 use super::{ClusterConfig, Config, Key, PathKind};
 use crate::location::{self, ClusterSite, Coordinates, GeoCode, GeoLocation, RegionDistances};
 use crate::model::{AvailabilityZone, ClusterId, Region};
@@ -35,20 +35,18 @@ impl LocationConfig {
     pub(super) fn read(at: &Key<'_>, clusters: &[ClusterConfig], latency: LatencyConfig) -> LocationConfig {
         let regions = read_regions(&at.key("regions"));
         let distances = read_distances(&at.key("distances"));
+
+        // Places and databases may refer to these regions, and to the built-in ones.
         let of_clusters = clusters.iter().filter_map(|cluster| cluster.region.as_ref());
-        let of_distances = distances.keys().flat_map(|(one, other)| [one, other]);
+        let of_distances = distances.keys().flat_map(|(first, second)| [first, second]);
         let known: BTreeSet<&str> =
             regions.keys().chain(of_clusters).chain(of_distances).map(|region| &*region.0).collect();
         let known = Vec::from_iter(known);
-        let mut cidrs = HashMap::new();
+
         let places = at.key("places").list(1024, "places");
         let databases = at.key("databases").list(16, "databases");
-        let mut downloads = HashMap::new();
-        for file in databases.iter().filter(|at| at.key("url").is_set()).map(|at| at.key("file")) {
-            if let Some(first) = earlier_use(&mut downloads, file.text(), &file.path) {
-                file.report(format!("{first} has the same file; each download needs its own"));
-            }
-        }
+        check_downloads(&databases);
+        let mut cidrs = HashMap::new();
         LocationConfig {
             places: places.iter().filter_map(|at| PlaceList::read(at, &known, &mut cidrs)).collect(),
             databases: databases.iter().map(|at| Database::read(at, &known)).collect(),
@@ -62,6 +60,10 @@ impl LocationConfig {
     /// Returns the configured coordinates of a region, else the built-in ones.
     pub fn coordinates(&self, region: &Region) -> Option<Coordinates> {
         self.regions.get(region).copied().or_else(|| location::cloud_region_coordinates(&region.0))
+    }
+
+    pub(super) fn has_place_files(&self) -> bool {
+        self.places.iter().any(|place| matches!(place, PlaceList::File(_)))
     }
 
     pub fn region_distances(&self) -> RegionDistances<'_> {
@@ -131,14 +133,28 @@ impl LatencyConfig {
     }
 }
 
+/// Reports entries of `databases` that download to the same file as an earlier one.
+fn check_downloads(databases: &[Key<'_>]) {
+    let mut files = HashMap::new();
+    for database in databases.iter().filter(|database| database.key("url").is_set()) {
+        let file = database.key("file");
+        if let Some(first) = earlier_use(&mut files, file.text(), &file.path) {
+            file.report(format!("{first} has the same file; each download needs its own"));
+        }
+    }
+}
+
 fn read_regions(at: &Key<'_>) -> BTreeMap<Region, Coordinates> {
     let mut regions = BTreeMap::new();
     // All public clouds together have fewer regions than this limit.
     for at in at.list(4096, "regions") {
         let name = at.required("name").parse(topology);
-        let [latitude, longitude] =
-            ["latitude", "longitude"].map(|name| at.required(name).decimal().unwrap_or_default());
-        if let Some((name, coordinates)) = name.zip(at.key("latitude").check(Coordinates::new(latitude, longitude))) {
+        let latitude = at.required("latitude").decimal().unwrap_or_default();
+        let longitude = at.required("longitude").decimal().unwrap_or_default();
+        let coordinates = at.key("latitude").check(Coordinates::new(latitude, longitude));
+        if let Some(name) = name
+            && let Some(coordinates) = coordinates
+        {
             let is_repeated = regions.insert(Region(name.clone()), coordinates).is_some();
             at.key("name").report_if(is_repeated, format_args!("{name:?} is listed twice"));
         }
@@ -153,13 +169,15 @@ fn read_distances(at: &Key<'_>) -> BTreeMap<(Region, Region), u32> {
         let between = at.required("between");
         // Two places on Earth are at most 20,037 km apart, but the network path may be longer.
         let kilometers = at.required("kilometers").number(0..=100_000, "km").unwrap_or_default();
+        // All names are parsed first, so that each invalid one is reported.
         let ends: Vec<_> = between.list(usize::MAX, "regions").iter().map(|end| end.parse(topology)).collect();
         let Some(mut ends) = ends.into_iter().collect::<Option<Vec<_>>>() else { continue };
         ends.sort();
         match &ends[..] {
-            [one, other] if one != other => {
-                let is_repeated = distances.insert((Region(one.clone()), Region(other.clone())), kilometers).is_some();
-                between.report_if(is_repeated, format_args!("\"{one} and {other}\" is listed twice"));
+            [first, second] if first != second => {
+                let pair = (Region(first.clone()), Region(second.clone()));
+                let is_repeated = distances.insert(pair, kilometers).is_some();
+                between.report_if(is_repeated, format_args!("\"{first} and {second}\" is listed twice"));
             }
             _ => between.report("two different regions are needed"),
         }
@@ -196,30 +214,25 @@ impl PlaceList {
     /// Reads an entry of `places`. `known` has the valid region names, and `used` the CIDRs of the earlier entries.
     fn read(at: &Key<'_>, known: &[&str], used: &mut HashMap<IpNet, String>) -> Option<PlaceList> {
         const SHAPE: &str = "set either `file` alone, or both `region` and `cidrs`";
-        let [region, zone, cidrs, file] = ["region", "availabilityZone", "cidrs", "file"].map(|name| at.key(name));
+        let region = at.key("region");
+        let zone = at.key("availabilityZone");
+        let cidrs = at.key("cidrs");
+        let file = at.key("file");
         match (region.is_set(), cidrs.is_set(), file.is_set()) {
             (true, true, false) => {
-                let read_item = |item: &Key<'_>| {
-                    let cidr = item.parse(cidr)?;
-                    if let Some(first) = earlier_use(used, cidr, &item.path) {
-                        item.report(format!("{cidr} overlaps {cidr} of {first}"));
-                    }
-                    Some(cidr)
-                };
-                let cidrs = cidrs.list(4096, "CIDRs").iter().filter_map(read_item).collect();
+                let items = cidrs.list(4096, "CIDRs");
+                let cidrs = items.iter().filter_map(|item| read_unique_cidr(item, cidr, used)).collect();
                 let availability_zone = zone.parse(topology).map(AvailabilityZone);
-                Some(PlaceList::Inline {
-                    region: region.parse(|text| known_region(text, known))?,
-                    availability_zone,
-                    cidrs,
-                })
+                let region = region.parse(|text| known_region(text, known))?;
+                Some(PlaceList::Inline { region, availability_zone, cidrs })
             }
             (false, false, true) => {
                 zone.report_if(zone.is_set(), SHAPE);
                 file.checked_path(PathKind::ReadableFile, "the place file").map(PlaceList::File)
             }
             _ => {
-                at.shown_at(&region.if_set().or(cidrs.if_set()).unwrap_or(file)).report(SHAPE);
+                let written = region.if_set().or(cidrs.if_set()).unwrap_or(file);
+                at.shown_at(&written).report(SHAPE);
                 None
             }
         }
@@ -243,19 +256,17 @@ pub struct Database {
 
 impl Database {
     fn read(at: &Key<'_>, known: &[&str]) -> Database {
-        let system = |text: &str| text.parse().map_err(|_| is_not(text, "the number of an autonomous system"));
-        let url = at.key("url").parse(|text| match text.split_once("://") {
-            Some(("http" | "https", rest)) if !rest.is_empty() => Ok(text.to_owned()),
-            _ => Err("expected a URL that begins with https:// or http://"),
-        });
-        let file = match at.key("url").is_set() {
-            true => at.required("file").relative_path(),
-            false => at.required("file").checked_path(PathKind::ReadableFile, "the database"),
+        let url = at.key("url").parse(download_url);
+        // A file that is downloaded need not exist yet.
+        let file = if at.key("url").is_set() {
+            at.required("file").relative_path()
+        } else {
+            at.required("file").checked_path(PathKind::ReadableFile, "the database")
         };
         Database {
             file: file.unwrap_or_default(),
             url,
-            autonomous_systems: read_region_map(&at.key("autonomousSystems"), known, system),
+            autonomous_systems: read_region_map(&at.key("autonomousSystems"), known, autonomous_system),
             countries: read_region_map(&at.key("countries"), known, |text| country_code(text).map(|_| text.to_owned())),
             continents: read_region_map(&at.key("continents"), known, |text| {
                 continent_code(text).map(|_| text.to_owned())
@@ -267,6 +278,17 @@ impl Database {
     pub fn regions(&self) -> impl Iterator<Item = &Region> {
         self.autonomous_systems.values().chain(self.countries.values()).chain(self.continents.values())
     }
+}
+
+fn download_url(text: &str) -> Result<String, &'static str> {
+    match text.split_once("://") {
+        Some(("http" | "https", rest)) if !rest.is_empty() => Ok(text.to_owned()),
+        _ => Err("expected a URL that begins with https:// or http://"),
+    }
+}
+
+fn autonomous_system(text: &str) -> Result<u32, String> {
+    text.parse().map_err(|_| is_not(text, "the number of an autonomous system"))
 }
 
 pub(super) fn country_code(text: &str) -> Result<GeoCode, String> {
@@ -287,7 +309,13 @@ fn read_region_map<T: Ord>(
     known: &[&str],
     parse: impl Fn(&str) -> Result<T, String>,
 ) -> BTreeMap<T, Region> {
-    let read =
-        |(code, at): (&str, Key<'_>)| Some((at.check(parse(code))?, at.parse(|text| known_region(text, known))?));
-    at.entries().into_iter().filter_map(read).collect()
+    let mut regions = BTreeMap::new();
+    for (code, value) in at.entries() {
+        if let Some(code) = value.check(parse(code))
+            && let Some(region) = value.parse(|text| known_region(text, known))
+        {
+            regions.insert(code, region);
+        }
+    }
+    regions
 }

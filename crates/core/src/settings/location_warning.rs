@@ -31,10 +31,8 @@ impl Config {
         let regions: BTreeSet<&Region> = clusters.iter().filter_map(|cluster| cluster.region.as_ref()).collect();
         let client_regions = self.client_regions();
         let has_client_locations = !self.location.places.is_empty() || !self.location.databases.is_empty();
-        let names = |is_selected: &dyn Fn(&ClusterConfig) -> bool| -> Vec<Label> {
-            clusters.iter().filter(|cluster| is_selected(cluster)).map(|cluster| cluster.name.clone()).collect()
-        };
-        let without_region = names(&|cluster| cluster.region.is_none() && !cluster.location_from_nodes);
+        let without_region = names_where(&clusters, |cluster| cluster.region.is_none() && !cluster.location_from_nodes);
+
         // Without any region, the clusters are probably in one place, unless clients have locations.
         let has_distances = match regions.len() {
             0 => has_client_locations,
@@ -44,6 +42,7 @@ impl Config {
         if clusters.len() < 2 || !has_distances || !self.zones.iter().any(|zone| zone.schema.has_services()) {
             return Vec::new();
         }
+
         let mut warnings = Vec::new();
         let latency = &self.location.latency;
         let needs_no_locations = self.location.without_places || latency.file.is_some() || latency.resolvers;
@@ -53,9 +52,10 @@ impl Config {
         if !without_region.is_empty() {
             warnings.push(LocationWarning::NoRegion(without_region));
         }
+
         let used: BTreeSet<&Region> = regions.union(&client_regions).copied().collect();
         for &region in regions.iter().filter(|region| !self.is_comparable(region, &used)) {
-            let clusters = names(&|cluster| cluster.region.as_ref() == Some(region));
+            let clusters = names_where(&clusters, |cluster| cluster.region.as_ref() == Some(region));
             let nearest = self.nearest_region(region);
             warnings.push(LocationWarning::UnknownClusterRegion { region: region.clone(), clusters, nearest });
         }
@@ -75,17 +75,26 @@ impl Config {
         places.chain(self.location.databases.iter().flat_map(Database::regions)).collect()
     }
 
+    /// Reports whether regions can appear that the configuration does not name: from place files, the labels of nodes
+    /// or registered clusters.
+    pub(super) fn may_have_other_regions(&self) -> bool {
+        self.location.has_place_files()
+            || self.cluster_secrets.is_some()
+            || self.clusters.iter().any(|cluster| cluster.location_from_nodes)
+    }
+
     /// Reports whether some listener serves clients outside the clusters, whose location must come from location data.
     fn has_distant_clients(&self) -> bool {
-        let has_clients = |view| match view {
+        // Zones of the schema mcs refuse clients outside of the clusters.
+        if !self.zones.iter().any(|zone| zone.schema == Schema::Federation) {
+            return false;
+        }
+        self.listeners.iter().any(|listener| match listener.policy.view {
             // Clients in the range of a cluster get its internal view. All others are distant.
             ViewRule::BySource => true,
             ViewRule::Fixed(View::External) => self.clusters.iter().all(|cluster| cluster.client_cidrs.is_empty()),
             ViewRule::Fixed(View::Internal(_)) | ViewRule::ByCertificate => false,
-        };
-        // Zones of the schema mcs refuse clients outside of the clusters.
-        let has_zone = self.zones.iter().any(|zone| zone.schema == Schema::Federation);
-        has_zone && self.listeners.iter().any(|listener| has_clients(listener.policy.view))
+        })
     }
 
     /// Reports whether the distance between `region` and others can be known: from coordinates, or from a
@@ -99,19 +108,16 @@ impl Config {
         if location.databases.iter().any(|database| database.regions().next().is_none()) {
             return false;
         }
-        // Place files, nodes and registered clusters may have further regions.
-        let may_have_others = location.places.iter().any(|place| matches!(place, PlaceList::File(_)))
-            || self.cluster_secrets.is_some()
-            || self.clusters.iter().any(|cluster| cluster.location_from_nodes);
-        location.distances.keys().any(|(one, other)| {
-            (one == region && (may_have_others || used.contains(other)))
-                || (other == region && (may_have_others || used.contains(one)))
+        let may_have_others = self.may_have_other_regions();
+        location.distances.keys().any(|(first, second)| {
+            (first == region && (may_have_others || used.contains(second)))
+                || (second == region && (may_have_others || used.contains(first)))
         })
     }
 
     /// Returns the known region whose name resembles that of an unknown one.
     fn nearest_region(&self, unknown: &Region) -> Option<String> {
-        let distances = self.location.distances.keys().flat_map(|(one, other)| [one, other]);
+        let distances = self.location.distances.keys().flat_map(|(first, second)| [first, second]);
         let configured = self.location.regions.keys().chain(distances).map(|region| &*region.0);
         let known: Vec<&str> = configured
             .chain(cloud_regions().map(|name| -> &str { name }))
@@ -119,6 +125,10 @@ impl Config {
             .collect();
         nearest_word(&unknown.0, &known).map(str::to_owned)
     }
+}
+
+fn names_where(clusters: &[&ClusterConfig], is_selected: impl Fn(&ClusterConfig) -> bool) -> Vec<Label> {
+    clusters.iter().filter(|cluster| is_selected(cluster)).map(|cluster| cluster.name.clone()).collect()
 }
 
 impl fmt::Display for LocationWarning {
@@ -154,7 +164,10 @@ impl fmt::Display for WithoutCoordinates<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let WithoutCoordinates { region, nearest } = self;
         write!(f, "the region {:?} has no coordinates: add them to location.regions", region.0)?;
-        nearest.as_ref().map_or(Ok(()), |name| write!(f, "; did you mean `{name}`?"))
+        if let Some(name) = nearest {
+            write!(f, "; did you mean `{name}`?")?;
+        }
+        Ok(())
     }
 }
 

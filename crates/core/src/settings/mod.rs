@@ -166,15 +166,13 @@ impl RateLimitConfig {
     /// Reads the section `rateLimit`. Returns `None` if response rate limiting is off.
     fn read(at: &Key<'_>) -> Option<RateLimitConfig> {
         let log_only = at.key("mode").word(&[("on", Some(false)), ("logOnly", Some(true)), ("off", None)]);
-        Some(RateLimitConfig {
-            // The default is that of NSD. docs/reference/wire.md explains why resolvers do not reach it.
-            responses_per_second: at
-                .key("responsesPerSecond")
-                .number(1..=100_000, "responses per second")
-                .unwrap_or(200),
-            exempt: at.key("exemptCidrs").values(MAX_CIDRS, "CIDRs", cidr),
-            log_only: log_only.unwrap_or(Some(false))?,
-        })
+        // The default is that of NSD. docs/reference/wire.md explains why resolvers do not reach it.
+        let responses_per_second =
+            at.key("responsesPerSecond").number(1..=100_000, "responses per second").unwrap_or(200);
+        let exempt = at.key("exemptCidrs").values(MAX_CIDRS, "CIDRs", cidr);
+        // The default is `on`. With `off`, the other keys were still read, so that they are checked and not unknown.
+        let log_only = log_only.unwrap_or(Some(false))?;
+        Some(RateLimitConfig { responses_per_second, log_only, exempt })
     }
 }
 
@@ -189,13 +187,19 @@ pub struct ServerIdentity {
 
 impl ServerIdentity {
     fn read(at: &Key<'_>) -> ServerIdentity {
-        // Each text must fit into one character-string of a TXT record (RFC 1035 section 3.3).
-        let printable = |text: &str| {
-            let is_valid = (1..=255).contains(&text.len()) && !text.contains(char::is_control);
-            is_valid.then(|| text.to_owned()).ok_or_else(|| is_not(text, "1 to 255 octets of printable text"))
-        };
-        ServerIdentity { version: at.key("version").parse(printable), server: at.key("server").parse(printable) }
+        ServerIdentity {
+            version: at.key("version").parse(identity_text),
+            server: at.key("server").parse(identity_text),
+        }
     }
+}
+
+/// Parses a text of the server's identity. It must fit into one character-string of a TXT record (RFC 1035 section 3.3).
+fn identity_text(text: &str) -> Result<String, String> {
+    if !(1..=255).contains(&text.len()) || text.contains(char::is_control) {
+        return Err(is_not(text, "1 to 255 octets of printable text"));
+    }
+    Ok(text.to_owned())
 }
 
 /// Limits for resources and time-outs.
@@ -230,7 +234,7 @@ impl Limits {
     fn read(at: &Key<'_>) -> Limits {
         let workers = at.key("udpWorkers");
         let is_number = workers.word(&[("auto", false), ("NUMBER", true)]) == Some(true);
-        let udp_workers = is_number.then(|| workers.number(1..=256, "threads, or `auto`")).flatten();
+        let udp_workers = if is_number { workers.number(1..=256, "threads, or `auto`") } else { None };
         let tcp_connections = at.key("tcpConnections").number(1..=65_536, "connections").unwrap_or(1024);
         let udp_workers = udp_workers.unwrap_or(at.document.machine.cores().clamp(1, 256) as u16);
         Limits {
@@ -270,46 +274,59 @@ impl Config {
     pub fn read(at: &Key<'_>) -> Config {
         let namespace = at.key("namespace").parse(Label::parse).unwrap_or_else(default_label);
         let health = at.section("health").map(|at| HealthConfig::read(&at));
-        let votes = health.as_ref().filter(|health| health.quorum == QuorumConfig::Majority).map(|_| namespace.clone());
+        let has_voting = health.as_ref().is_some_and(|health| health.quorum == QuorumConfig::Majority);
+
         let entries = at.key("clusters").list(MAX_CLUSTERS, "clusters");
         let peers = Peers::read(&at.key("peering"), &entries);
-        let mut clusters = ClusterConfig::read_all(&entries, votes.as_ref(), &peers);
+        let mut clusters = ClusterConfig::read_all(&entries, has_voting.then_some(&namespace), &peers);
         let names = ClusterNames::new(&entries, at.key("clusterSecrets").is_set());
         let mut cluster_secrets =
             at.key("clusterSecrets").if_set().map(|at| ClusterSecrets::read(&at, &clusters, &names));
-        let of_pod = clusters.iter().position(|cluster| cluster.source == ClusterSource::InCluster);
-        let own = at.key("cluster").parse(|name| names.find(name)).or(of_pod.map(|at| ClusterId(at as u16)));
-        let own = peers.own_cluster(&at.key("cluster"), own, &clusters);
+
+        // The key `cluster` names the cluster of this instance. The default is the one with `inCluster: true`.
+        let pod_position = clusters.iter().position(|cluster| cluster.source == ClusterSource::InCluster);
+        let pod_cluster = pod_position.map(|position| ClusterId(position as u16));
+        let named_cluster = at.key("cluster").parse(|name| names.find(name)).or(pod_cluster);
+        let own_cluster = peers.own_cluster(&at.key("cluster"), named_cluster, &clusters);
         at.key("health").key("quorum").report_if(
-            votes.is_some() && clusters.iter().all(|cluster| cluster.vote_namespace.is_none()),
+            has_voting && clusters.iter().all(|cluster| cluster.vote_namespace.is_none()),
             "`majority` needs at least one voter: a cluster with an API server and without `voter: false`",
         );
-        let latency = LatencyConfig::read(&at.key("location").key("latency"), own);
+        let latency = LatencyConfig::read(&at.key("location").key("latency"), own_cluster);
+
         let mut zones = ZoneConfig::read_all(&at.key("zones"), &names);
         Peers::check_addresses(&entries, &zones);
         let publish = at.key("publish").if_set();
         let publish = publish.map(|at| PublishConfig::read(&at, &clusters, &names, &namespace, &zones));
-        let acme = at.key("acme").if_set().map(|at| AcmeConfig::read(&at, &zones, &clusters, own));
-        zones
-            .iter_mut()
-            .for_each(|zone| zone.accepts_updates = acme.as_ref().is_some_and(|acme| acme.covers(&zone.name)));
+        let acme = at.key("acme").if_set().map(|at| AcmeConfig::read(&at, &zones, &clusters, own_cluster));
+        for zone in &mut zones {
+            zone.accepts_updates = acme.as_ref().is_some_and(|acme| acme.covers(&zone.name));
+        }
 
         // These settings determine which kinds of objects are read from each cluster.
-        let directives = at.key("directives").flag().unwrap_or(votes.is_some()).then(|| namespace.clone());
-        let [mcs, hosts] = [Schema::Mcs, Schema::Hosts].map(|schema| zones.iter().any(|zone| zone.schema == schema));
+        let has_directives = at.key("directives").flag().unwrap_or(has_voting);
+        let directive_namespace = has_directives.then(|| namespace.clone());
+        let has_mcs = zones.iter().any(|zone| zone.schema == Schema::Mcs);
+        let has_hosts = zones.iter().any(|zone| zone.schema == Schema::Hosts);
         for cluster in &mut clusters {
-            (cluster.directive_namespace, cluster.mcs, cluster.hosts) = (directives.clone(), mcs, hosts);
-            cluster.is_shared = peers.serving.as_ref().is_some_and(|own| own.identity.cluster == cluster.name);
-            cluster.acme = acme.as_ref().filter(|_| cluster.can_store_challenges()).map(|acme| AcmeStorage {
-                namespace: namespace.clone(),
-                names: acme.keys.iter().map(AcmeKey::config_map_name).collect(),
-            });
+            cluster.directive_namespace = directive_namespace.clone();
+            cluster.mcs = has_mcs;
+            cluster.hosts = has_hosts;
+            cluster.is_shared = peers.serving.as_ref().is_some_and(|serving| serving.identity.cluster == cluster.name);
+            if let Some(acme) = &acme
+                && cluster.can_store_challenges()
+            {
+                let names = acme.keys.iter().map(AcmeKey::config_map_name).collect();
+                cluster.acme = Some(AcmeStorage { namespace: namespace.clone(), names });
+            }
         }
         if let Some(secrets) = &mut cluster_secrets {
-            (secrets.directive_namespace, secrets.mcs, secrets.hosts) = (directives, mcs, hosts);
+            secrets.directive_namespace = directive_namespace;
+            secrets.mcs = has_mcs;
+            secrets.hosts = has_hosts;
         }
 
-        let listeners = Listeners::read(&at.key("listeners"), &names, of_pod.is_some());
+        let listeners = Listeners::read(&at.key("listeners"), &names, pod_cluster.is_some());
         let (admin, admin_hosts) = listeners.read_admin(&at.key("admin"), DEFAULT_ADMIN_PORT);
         if let Some(acme) = &acme {
             listeners.check_unused(acme.listen, &at.key("acme").key("listen"));
@@ -317,7 +334,8 @@ impl Config {
         if let Some(peering) = &peers.serving {
             listeners.check_unused(peering.address, &at.key("peering").key("address"));
         }
-        // Helm checks this section.
+
+        // Only the Helm chart uses and checks this section. Reading it here keeps it from being an unknown key.
         at.key("chart").entries();
         let state = at.key("state");
         let config = Config {
@@ -335,7 +353,7 @@ impl Config {
             resolvers: at.key("resolvers").values(MAX_RESOLVERS, "resolvers", socket_address),
             explain_to: at.key("explainTo").values(MAX_CIDRS, "CIDRs", cidr),
             health,
-            own_cluster: own,
+            own_cluster,
             peering: peers.serving,
             namespace,
             state_directory: state.key("directory").checked_path(PathKind::OptionalDirectory, "the state directory"),
@@ -366,10 +384,10 @@ impl Config {
 
     /// Returns the zones that can have a service or host name. A host name is in at most one.
     pub fn zones_with<'a>(&'a self, key: &'a FederatedKey) -> impl Iterator<Item = &'a ZoneConfig> {
-        let of_host = key.as_host().and_then(|host| self.host_zone(host));
+        let host_zone = key.as_host().and_then(|host| self.host_zone(host));
         self.zones.iter().filter(move |zone| match zone.schema {
             Schema::Federation | Schema::Mcs => key.as_service().is_some(),
-            Schema::Hosts => of_host.is_some_and(|own| own.name == zone.name),
+            Schema::Hosts => host_zone.is_some_and(|host_zone| host_zone.name == zone.name),
             Schema::Static => false,
         })
     }
@@ -383,18 +401,15 @@ impl Config {
                 ViewRule::Fixed(view) => {
                     views.insert(view);
                 }
-                ViewRule::BySource => views.extend(
-                    (0..)
-                        .zip(&self.clusters)
-                        .filter(|(_, cluster)| !cluster.client_cidrs.is_empty())
-                        .map(|(id, _)| View::Internal(ClusterId(id))),
-                ),
+                ViewRule::BySource => {
+                    let served = self.clusters_with_ids().filter(|(_, cluster)| !cluster.client_cidrs.is_empty());
+                    views.extend(served.map(|(id, _)| View::Internal(id)));
+                }
                 // Registered clusters have no internal view, so that their number cannot exceed the limit of views.
-                ViewRule::ByCertificate => views.extend(
-                    self.clusters_with_ids()
-                        .filter(|(_, cluster)| !cluster.is_registered())
-                        .map(|(id, _)| View::Internal(id)),
-                ),
+                ViewRule::ByCertificate => {
+                    let served = self.clusters_with_ids().filter(|(_, cluster)| !cluster.is_registered());
+                    views.extend(served.map(|(id, _)| View::Internal(id)));
+                }
             }
         }
         views.into_iter().collect()
@@ -451,7 +466,7 @@ impl Config {
 
     /// Returns the zone that publishes a route's host name.
     pub fn host_zone(&self, host: &HostName) -> Option<&ZoneConfig> {
-        ZoneConfig::position_for(&self.zones, host).map(|at| &self.zones[at])
+        ZoneConfig::position_for(&self.zones, host).map(|position| &self.zones[position])
     }
 
     /// Returns the closest enclosing zone of a name.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-use super::values::{earlier_use, is_not, zone_name};
+use super::values::{earlier_use, ip_address, is_not, zone_name};
 use super::{Config, Key, Schema, ZoneConfig};
 use crate::dns::names::Name;
 use crate::location::is_special_purpose;
@@ -30,22 +30,23 @@ impl NameServer {
             "`nameServers` only applies to zones without a `file`, but all zones have one",
         );
         let mut names = HashMap::new();
-        let read = |at: &Key<'_>| {
-            let address = |text: &str| text.parse().map_err(|_| is_not(text, "an IP address"));
-            let addresses = at.key("addresses").values(MAX_ADDRESSES, "addresses", address);
-            let host_name = |text| zone_name(text).map_err(|_| is_not(text, "a host name, as in ns1.example.com"));
-            let key = at.key("name");
-            let name = at.required("name").parse(host_name)?;
-            if let Some(first) = earlier_use(&mut names, name.clone(), &at.path) {
-                key.report(format!("the name server {name} is listed twice, first as {first}"));
-            }
-            if let Some(zone) = zones.iter().find(|zone| zone.file.is_none() && name.is_at_or_below(&zone.name)) {
-                let message = format_args!("{name} is in the zone {}, so it needs `addresses`", zone.name);
-                key.report_if(!at.key("addresses").is_set() || at.key("addresses").is_empty_list(), message);
-            }
-            Some(NameServer { name, addresses })
-        };
-        entries.iter().filter_map(read).collect()
+        entries.iter().filter_map(|entry| NameServer::read(entry, zones, &mut names)).collect()
+    }
+
+    /// Reads an entry of `nameServers`. `names` has the names of the earlier entries.
+    fn read(at: &Key<'_>, zones: &[ZoneConfig], names: &mut HashMap<Name, String>) -> Option<NameServer> {
+        let addresses = at.key("addresses").values(MAX_ADDRESSES, "addresses", ip_address);
+        let key = at.key("name");
+        let name = at.required("name").parse(host_name)?;
+        if let Some(first) = earlier_use(names, name.clone(), &at.path) {
+            key.report(format!("the name server {name} is listed twice, first as {first}"));
+        }
+        // In a zone without a file, nothing else can provide the address records.
+        if let Some(zone) = zones.iter().find(|zone| zone.file.is_none() && name.is_at_or_below(&zone.name)) {
+            let message = format_args!("{name} is in the zone {}, so it needs `addresses`", zone.name);
+            key.report_if(!at.key("addresses").is_set() || at.key("addresses").is_empty_list(), message);
+        }
+        Some(NameServer { name, addresses })
     }
 
     /// Returns the NS records of `zones`, and the address records of those `servers` that are at or below `parent`. The
@@ -53,14 +54,22 @@ impl NameServer {
     pub fn records(servers: &[NameServer], zones: &[&Name], parent: &Name) -> String {
         let mut text = String::new();
         for zone in zones {
-            text.extend(servers.iter().map(|server| format!("{zone} 3600 IN NS {}\n", server.name)));
+            for server in servers {
+                text += &format!("{zone} 3600 IN NS {}\n", server.name);
+            }
         }
         for NameServer { name, addresses } in servers.iter().filter(|server| server.name.is_at_or_below(parent)) {
-            let rtype = |address: &IpAddr| if address.is_ipv4() { "A" } else { "AAAA" };
-            text.extend(addresses.iter().map(|address| format!("{name} 3600 IN {} {address}\n", rtype(address))));
+            for address in addresses {
+                let rtype = if address.is_ipv4() { "A" } else { "AAAA" };
+                text += &format!("{name} 3600 IN {rtype} {address}\n");
+            }
         }
         text
     }
+}
+
+fn host_name(text: &str) -> Result<Name, String> {
+    zone_name(text).map_err(|_| is_not(text, "a host name, as in ns1.example.com"))
 }
 
 impl Config {
@@ -69,30 +78,33 @@ impl Config {
     pub fn generated_zone_file(&self, apex: &Name) -> String {
         let local = [NameServer { name: Name::parse("localhost").expect("a valid name"), addresses: Vec::new() }];
         let servers = if self.name_servers.is_empty() { &local[..] } else { &self.name_servers };
-        let closest_above = |child: &Name| {
-            let names = self.zones.iter().map(|zone| &zone.name);
-            names.filter(|name| *name != child && child.is_at_or_below(name)).max_by_key(|name| name.label_count())
-        };
-        let children = self.zones.iter().map(|zone| &zone.name).filter(|name| closest_above(name) == Some(apex));
+        let children = self.zones.iter().map(|zone| &zone.name).filter(|name| self.parent_zone(name) == Some(apex));
         let zones: Vec<&Name> = children.chain([apex]).collect();
         // The times are those of RIPE-203, except for the last one: negative answers must expire soon.
         let soa = format!("@ 3600 IN SOA {} hostmaster 1 86400 7200 3600000 30\n", servers[0].name);
         soa + &NameServer::records(servers, &zones, apex)
     }
 
+    /// Returns the name of the closest configured zone above the zone `child`.
+    fn parent_zone(&self, child: &Name) -> Option<&Name> {
+        let names = self.zones.iter().map(|zone| &zone.name);
+        names.filter(|name| *name != child && child.is_at_or_below(name)).max_by_key(|name| name.label_count())
+    }
+
     /// Returns a warning if a listener may be reachable from the Internet, while a zone has the default name server.
     pub(super) fn name_server_warning(&self) -> Option<String> {
-        let is_public = |address: IpAddr| address.is_unspecified() || !is_special_purpose(address);
-        let mut external = self.listeners.iter().filter(|listener| !listener.policy.view.is_internal());
-        let listener = external.find(|listener| is_public(listener.address.ip()))?;
+        if !self.name_servers.is_empty() {
+            return None;
+        }
+        let external = self.listeners.iter().filter(|listener| !listener.policy.view.is_internal());
+        let mut addresses = external.map(|listener| listener.address);
+        let public = addresses.find(|address| address.ip().is_unspecified() || !is_special_purpose(address.ip()))?;
         // Zones of the schema mcs refuse clients outside of the clusters.
         let zone = self.zones.iter().find(|zone| zone.file.is_none() && zone.schema != Schema::Mcs)?;
-        self.name_servers.is_empty().then(|| {
-            format!(
-                "the NS record of the zone {} is `localhost`, but resolvers on the Internet may reach {}: list the \
-                 instances in `nameServers` before you delegate the zone",
-                zone.name, listener.address
-            )
-        })
+        Some(format!(
+            "the NS record of the zone {} is `localhost`, but resolvers on the Internet may reach {public}: list the \
+             instances in `nameServers` before you delegate the zone",
+            zone.name
+        ))
     }
 }

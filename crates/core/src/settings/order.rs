@@ -54,8 +54,9 @@ impl TrafficOrder {
                 if let Some(first) = earlier_use(&mut paths, name, &at.path) {
                     at.report(format!("the cluster {} is listed twice, first as {first}", quoted(name)));
                 }
-                let name = is_known.then(|| at.check(Label::parse(name))).flatten();
-                entries.extend(name.map(|name| (name, OrderEntry { group, share })));
+                if is_known && let Some(cluster) = at.check(Label::parse(name)) {
+                    entries.insert(cluster, OrderEntry { group, share });
+                }
             }
         }
         at.is_set().then(|| TrafficOrder(Arc::new(entries)))
@@ -70,16 +71,21 @@ impl FromIterator<(Label, OrderEntry)> for TrafficOrder {
 
 /// Reads a name, a list of names, or a mapping from names to shares. Returns each name with its key and its share.
 fn read_group<'a>(at: &Key<'a>) -> Vec<(&'a str, Key<'a>, Option<u16>)> {
-    let without_share = |at: Key<'a>| Some((at.text()?, at, None));
-    let members: Vec<_> = if at.is_mapping() {
-        let share =
-            |at: &Key<'_>| at.number(0..=TrafficOrder::MAX_SHARE.into(), "(only the ratios matter)").unwrap_or(1);
-        at.entries().into_iter().map(|(name, at)| (name, at.clone(), Some(share(&at)))).collect()
-    } else if at.is_list() {
-        at.list(MAX_CLUSTERS, "clusters").into_iter().filter_map(without_share).collect()
+    let mut members = Vec::new();
+    if at.is_mapping() {
+        for (name, value) in at.entries() {
+            let share = value.number(0..=TrafficOrder::MAX_SHARE.into(), "(only the ratios matter)").unwrap_or(1);
+            members.push((name, value, Some(share)));
+        }
     } else {
-        Vec::from_iter(without_share(at.clone()))
-    };
+        let items = if at.is_list() { at.list(MAX_CLUSTERS, "clusters") } else { vec![at.clone()] };
+        for item in items {
+            if let Some(name) = item.text() {
+                members.push((name, item, None));
+            }
+        }
+    }
+
     if members.is_empty() {
         at.report("the group is empty: list at least one cluster");
     } else if members.iter().all(|(.., share)| *share == Some(0)) {

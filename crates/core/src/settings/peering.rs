@@ -73,9 +73,53 @@ pub(super) struct Peers {
     /// Source of each cluster with the key `peer`, by the path of its entry. `kubeconfig` and `inCluster` take precedence.
     pub sources: HashMap<String, ClusterSource>,
     /// Cluster that lists the key of this instance.
-    pub own: Option<ClusterId>,
+    pub key_owner: Option<ClusterId>,
     /// Settings for serving the own cluster; `None` if its entry has no address.
     pub serving: Option<PeeringConfig>,
+}
+
+/// Key `peer` of one cluster.
+struct PeerEntry {
+    cluster: ClusterId,
+    /// Path of the cluster's entry, such as `clusters[1]`.
+    path: String,
+    address: Option<String>,
+    keys: Vec<String>,
+}
+
+impl PeerEntry {
+    /// Reads the key `peer` in the `entries` of `clusters`. Also returns the name of the cluster of each public key.
+    fn read_all(entries: &[Key<'_>]) -> (Vec<PeerEntry>, BTreeMap<String, Label>) {
+        let mut listed = Vec::new();
+        let mut readers = BTreeMap::new();
+        let mut uses = HashMap::new();
+        for (cluster, entry) in (0..).map(ClusterId).zip(entries) {
+            let Some(peer) = entry.key("peer").if_set() else { continue };
+            let keys = peer.required("keys").values(MAX_KEYS, "keys", public_key);
+            for key in &keys {
+                if let Some(first) = earlier_use(&mut uses, key.clone(), &entry.path) {
+                    peer.key("keys").report(format!("{first} already has the key {key}; each cluster needs its own"));
+                }
+                // `ClusterConfig::read` reports an invalid name.
+                if let Some(Ok(name)) = entry.key("name").text().map(Label::parse) {
+                    readers.insert(key.clone(), name);
+                }
+            }
+            let address = peer.key("address").if_set().map(|at| at.parse(peer_address).unwrap_or_default());
+            listed.push(PeerEntry { cluster, path: entry.path.clone(), address, keys });
+        }
+        (listed, readers)
+    }
+}
+
+impl PeerIdentity {
+    /// Returns the identity of the cluster that lists `key`, or the error message if none does.
+    fn find(key: PeerKey, readers: &BTreeMap<String, Label>) -> Result<PeerIdentity, String> {
+        match readers.get(&key.public) {
+            Some(cluster) => Ok(PeerIdentity { cluster: cluster.clone(), key }),
+            None => Err(format!("add the public key {} to `peer.keys` of this instance's cluster", key.public)),
+        }
+    }
 }
 
 impl Peers {
@@ -87,62 +131,54 @@ impl Peers {
         let own_source =
             at.key("kubeconfig").if_set().map_or(ClusterSource::InCluster, |at| ClusterSource::read_kubeconfig(&at));
 
-        let mut listed = Vec::new();
-        let mut readers = BTreeMap::new();
-        let mut uses = HashMap::new();
-        for (id, entry) in (0..).map(ClusterId).zip(entries) {
-            let Some(peer) = entry.key("peer").if_set() else { continue };
-            let keys = peer.required("keys").values(MAX_KEYS, "keys", public_key);
-            for key in &keys {
-                if let Some(first) = earlier_use(&mut uses, key.clone(), &entry.path) {
-                    peer.key("keys").report(format!("{first} already has the key {key}; each cluster needs its own"));
-                }
-                let name = entry.key("name").text().and_then(|name| Label::parse(name).ok());
-                readers.extend(name.map(|name| (key.clone(), name)));
-            }
-            let address = peer.key("address").if_set().map(|at| at.parse(peer_address).unwrap_or_default());
-            listed.push((id, entry.path.clone(), address, keys));
-        }
-        let identity = key.and_then(|key| {
-            let unlisted = || format!("add the public key {} to `peer.keys` of this instance's cluster", key.public);
-            Some(PeerIdentity { cluster: file.check(readers.get(&key.public).ok_or_else(unlisted))?.clone(), key })
-        });
+        let (listed, readers) = PeerEntry::read_all(entries);
+        let identity = key.and_then(|key| file.check(PeerIdentity::find(key, &readers)));
 
         let mut peers = Peers::default();
-        for (id, path, peer_address, keys) in listed {
-            let own = identity.clone().filter(|own| keys.contains(&own.key.public));
-            peers.own = peers.own.or(own.is_some().then_some(id));
-            let source = match (peer_address, own) {
+        for entry in listed {
+            // The entry that lists the key of this instance is its own cluster.
+            let own_identity = identity.clone().filter(|identity| entry.keys.contains(&identity.key.public));
+            if own_identity.is_some() && peers.key_owner.is_none() {
+                peers.key_owner = Some(entry.cluster);
+            }
+            let source = match (entry.address, own_identity) {
                 (None, _) => ClusterSource::Reader,
                 (Some(address), None) => {
-                    ClusterSource::Peer(PeerLink { address, keys, identity: identity.clone() }.into())
+                    ClusterSource::Peer(Box::new(PeerLink { address, keys: entry.keys, identity: identity.clone() }))
                 }
+                // This instance reads its own cluster from the API server, and serves it to the peers.
                 (Some(_), Some(identity)) => {
                     peers.serving = Some(PeeringConfig { identity, address, readers: readers.clone() });
                     own_source.clone()
                 }
             };
-            peers.sources.insert(path, source);
+            peers.sources.insert(entry.path, source);
         }
         peers
     }
 
     /// Returns the cluster of this instance. `named` is the one that the key `at` or `inCluster` selects.
     pub fn own_cluster(&self, at: &Key<'_>, named: Option<ClusterId>, clusters: &[ClusterConfig]) -> Option<ClusterId> {
-        if let Some(cluster) = named.filter(|id| Some(*id) != self.own).map(|id| &clusters[id.index()]) {
+        if let Some(id) = named
+            && named != self.key_owner
+        {
+            let cluster = &clusters[id.index()];
             at.report_if(
-                self.own.is_some() || cluster.source.peer().is_some(),
+                self.key_owner.is_some() || cluster.source.peer().is_some(),
                 format_args!("this instance runs in {}, so `peering.key` must be a key of that cluster", cluster.name),
             );
         }
-        self.own.or(named)
+        self.key_owner.or(named)
     }
 
     /// Rejects addresses in the `zones`. After a restart of all instances, nobody could resolve them.
     pub fn check_addresses(entries: &[Key<'_>], zones: &[ZoneConfig]) {
-        for at in entries.iter().filter_map(|entry| entry.key("peer").if_set()).map(|peer| peer.key("address")) {
-            let host = at.text().and_then(|text| Name::parse(&text.rsplit_once(':')?.0.to_ascii_lowercase()).ok());
-            if let Some(zone) = host.and_then(|host| zones.iter().find(|zone| host.is_at_or_below(&zone.name))) {
+        for entry in entries {
+            let Some(peer) = entry.key("peer").if_set() else { continue };
+            let at = peer.key("address");
+            let Some((host, _port)) = at.text().and_then(|text| text.rsplit_once(':')) else { continue };
+            let Ok(host) = Name::parse(&host.to_ascii_lowercase()) else { continue };
+            if let Some(zone) = zones.iter().find(|zone| host.is_at_or_below(&zone.name)) {
                 at.report(format_args!(
                     "the name is in the zone {}, which is not served before the peers are read; use an IP address or a \
                      name in another zone",
@@ -156,10 +192,11 @@ impl Peers {
 /// Parses a public key. The error does not quote the text, which may be a private key.
 fn public_key(text: &str) -> Result<String, String> {
     let digits = text.strip_prefix(PUBLIC_KEY_PREFIX).and_then(|rest| rest.strip_suffix('=')).unwrap_or_default();
-    match digits.len() == 43 && digits.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '/')) {
-        true => Ok(text.to_owned()),
-        false => Err(format!("expected a public key from `signpost keys peer`: 60 characters, {PUBLIC_KEY_PREFIX}...")),
+    let is_base64 = digits.chars().all(|digit| digit.is_ascii_alphanumeric() || matches!(digit, '+' | '/'));
+    if digits.len() != 43 || !is_base64 {
+        return Err(format!("expected a public key from `signpost keys peer`: 60 characters, {PUBLIC_KEY_PREFIX}..."));
     }
+    Ok(text.to_owned())
 }
 
 fn peer_address(text: &str) -> Result<String, String> {
@@ -167,8 +204,9 @@ fn peer_address(text: &str) -> Result<String, String> {
     let (host, port) = lower.rsplit_once(':').unwrap_or_default();
     let is_name = is_host_name(host.strip_suffix('.').unwrap_or(host)) && host.contains(char::is_alphabetic);
     let is_ip = socket_address(text).is_ok_and(|address| !address.ip().is_unspecified());
-    match is_ip || is_name && port.parse::<NonZeroU16>().is_ok() {
-        true => Ok(lower),
-        false => Err(is_not(text, "an IP address or a host name with a port, as in 192.0.2.1:8057")),
+    if is_ip || (is_name && port.parse::<NonZeroU16>().is_ok()) {
+        Ok(lower)
+    } else {
+        Err(is_not(text, "an IP address or a host name with a port, as in 192.0.2.1:8057"))
     }
 }

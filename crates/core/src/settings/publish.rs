@@ -54,12 +54,20 @@ impl PublishConfig {
 impl Config {
     /// Turns the configuration into that of `signpost publish`, which has no listeners and publishes no aliases.
     pub fn for_publishing(mut self) -> Config {
-        (self.is_publishing, self.listeners, self.exposed_listeners) = (true, Vec::new(), Vec::new());
-        (self.acme, self.peering) = (None, None);
-        self.clusters.iter_mut().for_each(|cluster| (cluster.acme, cluster.is_shared) = (None, false));
+        self.is_publishing = true;
+        self.listeners = Vec::new();
+        self.exposed_listeners = Vec::new();
+        self.acme = None;
+        self.peering = None;
+        for cluster in &mut self.clusters {
+            cluster.acme = None;
+            cluster.is_shared = false;
+        }
         for zone in &mut self.zones {
             zone.hostnames = BalancerNameMode::Addresses;
-            zone.services.values_mut().for_each(|service| service.hostnames = BalancerNameMode::Addresses);
+            for service in zone.services.values_mut() {
+                service.hostnames = BalancerNameMode::Addresses;
+            }
         }
         self
     }

@@ -93,22 +93,24 @@ impl ClusterSecrets {
         );
         // Everybody who can write the Secrets can add clusters to the federation. The operator therefore decides
         // explicitly which names and addresses these clusters may publish.
-        let require = |name, list| {
-            let message = format!("the key `{name}` is missing: list {list}, or write `all`");
-            at.report_if(!at.key(name).is_set(), message);
-        };
-        require("namespaces", "the namespaces that registered clusters may export, as in `[shop]`");
-        require(
-            "globalIngressCidrs",
-            "the globally routable ranges of the registered clusters' load balancers, as in `[104.16.0.0/13]`",
-        );
+        let required_lists = [
+            ("namespaces", "the namespaces that registered clusters may export, as in `[shop]`"),
+            (
+                "globalIngressCidrs",
+                "the globally routable ranges of the registered clusters' load balancers, as in `[104.16.0.0/13]`",
+            ),
+        ];
+        for (name, content) in required_lists {
+            if !at.key(name).is_set() {
+                at.report(format!("the key `{name}` is missing: list {content}, or write `all`"));
+            }
+        }
         secrets
     }
 
     /// Reports whether `self` and `other` read the same Secrets and validate them by the same rules.
     pub fn has_same_source(&self, other: &ClusterSecrets) -> bool {
-        let source = |one: &ClusterSecrets| (one.source.clone(), one.namespace.clone(), one.local_servers);
-        source(self) == source(other)
+        self.source == other.source && self.namespace == other.namespace && self.local_servers == other.local_servers
     }
 
     /// Returns the configuration of a cluster that a Secret registers.

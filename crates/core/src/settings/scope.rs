@@ -25,12 +25,12 @@ impl ClusterScope {
 
     /// Reports whether the `new` settings still select every object of the cluster that these settings select.
     pub fn is_within(&self, new: &ClusterScope) -> bool {
-        let namespaces = match (&new.namespaces, &self.namespaces) {
+        let keeps_namespaces = match (&new.namespaces, &self.namespaces) {
             (Namespaces::All, _) => true,
             (Namespaces::Only(_), Namespaces::All) => false,
             (new @ Namespaces::Only(_), Namespaces::Only(old)) => old.iter().all(|name| new.allows(name.as_str())),
         };
-        let export = new.export == self.export || new.export == ExportRule::All;
-        export && namespaces && new.manifests == self.manifests
+        let keeps_exports = new.export == self.export || new.export == ExportRule::All;
+        keeps_exports && keeps_namespaces && new.manifests == self.manifests
     }
 }

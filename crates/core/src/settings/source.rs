@@ -45,13 +45,19 @@ impl ClusterSource {
     /// Reads the source of a cluster from one of the keys `manifests`, `addresses`, `kubeconfig` and `inCluster`.
     /// `of_peer` is the source that follows from the key `peer`. It applies unless the API server is read directly.
     pub(super) fn read(at: &Key<'_>, of_peer: Option<&ClusterSource>) -> Option<ClusterSource> {
-        let directory = at.key("manifests").checked_path(PathKind::ReadableDirectory, "the manifest directory");
-        let manifests = directory.map(|directory| ("manifests", ClusterSource::Manifests { directory }));
-        let addresses = at.key("addresses").if_set().map(|at| ("addresses", ClusterSource::read_addresses(&at)));
+        let mut found = Vec::new();
+        if let Some(directory) = at.key("manifests").checked_path(PathKind::ReadableDirectory, "the manifest directory")
+        {
+            found.push(("manifests", ClusterSource::Manifests { directory }));
+        }
+        if let Some(addresses) = at.key("addresses").if_set() {
+            found.push(("addresses", ClusterSource::read_addresses(&addresses)));
+        }
         let is_direct = at.key("kubeconfig").is_set() || at.key("inCluster").flag() == Some(true);
-        let peer = of_peer.filter(|_| !is_direct).map(|source| ("peer", source.clone()));
-        let others = manifests.into_iter().chain(addresses).chain(peer).collect();
-        ClusterSource::read_one(at, others, "`manifests`, `addresses`, `peer`, `kubeconfig` and `inCluster: true`")
+        if !is_direct && let Some(source) = of_peer {
+            found.push(("peer", source.clone()));
+        }
+        ClusterSource::read_one(at, found, "`manifests`, `addresses`, `peer`, `kubeconfig` and `inCluster: true`")
     }
 
     fn read_addresses(at: &Key<'_>) -> ClusterSource {
@@ -59,17 +65,19 @@ impl ClusterSource {
         let mut ips = Vec::new();
         let mut hostnames = Vec::new();
         for item in at.distinct(MAX_ADDRESSES, "addresses") {
-            item.parse(|text| {
-                let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
-                // A top-level domain has a letter, so `192.0.2.300` is a wrong address and no name.
-                let has_domain = name.rsplit_once('.').is_some_and(|(_, top)| top.contains(char::is_alphabetic));
-                match text.parse::<IpAddr>() {
-                    Ok(_) => ips.push(published_address(text)?),
-                    Err(_) if has_domain && is_host_name(&name) => hostnames.push(name.into()),
-                    Err(_) => return Err(is_not(text, "an IP address or a host name with a domain")),
+            let Some(text) = item.text() else { continue };
+            let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+            // A top-level domain has a letter, so `192.0.2.300` is a wrong address and no name.
+            let has_domain = name.rsplit_once('.').is_some_and(|(_, top)| top.contains(char::is_alphabetic));
+            if text.parse::<IpAddr>().is_ok() {
+                if let Some(ip) = item.check(published_address(text)) {
+                    ips.push(ip);
                 }
-                Ok(())
-            });
+            } else if has_domain && is_host_name(&name) {
+                hostnames.push(name.into());
+            } else {
+                item.report(is_not(text, "an IP address or a host name with a domain"));
+            }
         }
         ClusterSource::Addresses { ips, hostnames }
     }
@@ -80,11 +88,16 @@ impl ClusterSource {
     }
 
     /// Reads a cluster's source from the configuration section `at`, and reports an error unless exactly one is set.
-    /// `others` are the sources that the caller has already read, with their keys. `expected` names the keys in the error.
-    fn read_one(at: &Key<'_>, others: Vec<(&str, ClusterSource)>, expected: &str) -> Option<ClusterSource> {
-        let kubeconfig = at.key("kubeconfig").if_set().map(|at| ("kubeconfig", ClusterSource::read_kubeconfig(&at)));
-        let in_cluster = (at.key("inCluster").flag() == Some(true)).then_some(("inCluster", ClusterSource::InCluster));
-        let (names, mut sources): (Vec<_>, Vec<_>) = others.into_iter().chain(kubeconfig).chain(in_cluster).unzip();
+    /// `found` has the sources that the caller has already read, with their keys. `expected` names the keys in the error.
+    fn read_one(at: &Key<'_>, mut found: Vec<(&str, ClusterSource)>, expected: &str) -> Option<ClusterSource> {
+        if let Some(kubeconfig) = at.key("kubeconfig").if_set() {
+            found.push(("kubeconfig", ClusterSource::read_kubeconfig(&kubeconfig)));
+        }
+        if at.key("inCluster").flag() == Some(true) {
+            found.push(("inCluster", ClusterSource::InCluster));
+        }
+
+        let (names, mut sources): (Vec<_>, Vec<_>) = found.into_iter().unzip();
         match names.len() {
             1 => return sources.pop(),
             0 => at.report(format!("exactly one of {expected} is needed, found none")),
@@ -95,11 +108,11 @@ impl ClusterSource {
 
     /// Reads the key `kubeconfig`: a path, or a mapping with a path, a context or both.
     pub(super) fn read_kubeconfig(at: &Key<'_>) -> ClusterSource {
-        let read_path = |at: &Key<'_>| at.checked_path(PathKind::ReadableFile, "the kubeconfig");
+        let path = if at.is_mapping() { at.key("file") } else { at.clone() };
+        let file = path.checked_path(PathKind::ReadableFile, "the kubeconfig");
         if !at.is_mapping() {
-            return ClusterSource::Kubeconfig { file: read_path(at), context: None };
+            return ClusterSource::Kubeconfig { file, context: None };
         }
-        let file = read_path(&at.key("file"));
         let context = at.key("context").text().map(str::to_owned);
         // The current context of the user's kubeconfig changes too often to name a cluster.
         at.report_if(file.is_none() && context.is_none(), "`file`, `context` or both are needed");

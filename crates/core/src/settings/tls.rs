@@ -45,7 +45,8 @@ impl TlsSettings {
             [("plain", Protocol::Plain), ("tls", Protocol::Tls), ("https", Protocol::Https), ("quic", Protocol::Quic)];
         let protocol = at.key("transport").word(&choices).unwrap_or(Protocol::Plain);
         let tls = at.key("tls");
-        let [certificate, key] = ["certificate", "key"].map(|name| tls.required(name).relative_path());
+        let certificate = tls.required("certificate").relative_path().unwrap_or_default();
+        let key = tls.required("key").relative_path().unwrap_or_default();
         let client_ca = tls.key("clientCa").relative_path();
         at.key("view").report_if(
             view == ViewRule::ByCertificate && client_ca.is_none(),
@@ -64,8 +65,6 @@ impl TlsSettings {
             protocol == Protocol::Quic && has_proxies,
             "`proxyProtocol` is not possible with `transport: quic`",
         );
-        let certificate = certificate.unwrap_or_default();
-        let key = key.unwrap_or_default();
         Some(TlsSettings { protocol, certificate, key, client_ca })
     }
 }

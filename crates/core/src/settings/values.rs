@@ -1,13 +1,14 @@
 //! Syntax of the names, addresses and CIDRs that several sections of the configuration contain. The errors are
-//! complete messages, which [`Key::parse`](super::Key::parse) reports.
+//! complete messages, which [`Key::parse`] reports.
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
 
+use super::Key;
 use crate::dns::names::Name;
 use crate::model::{Label, are_labels};
 use crate::text::{MAX_QUOTED, clip};
@@ -50,6 +51,19 @@ pub fn earlier_use<'a, T: Eq + Hash>(uses: &'a mut HashMap<T, String>, value: T,
     (first != path).then_some(first)
 }
 
+/// Reads a CIDR of a list with `parse`, and reports it if `uses` already has it from an earlier key.
+pub(super) fn read_unique_cidr(
+    at: &Key<'_>,
+    parse: fn(&str) -> Result<IpNet, String>,
+    uses: &mut HashMap<IpNet, String>,
+) -> Option<IpNet> {
+    let cidr = at.parse(parse)?;
+    if let Some(first) = earlier_use(uses, cidr, &at.path) {
+        at.report(format!("{cidr} overlaps {cidr} of {first}"));
+    }
+    Some(cidr)
+}
+
 /// Returns `signpost`, the default namespace of Signpost's objects. It also stands in for invalid names in a configuration.
 pub fn default_label() -> Label {
     Label::from_valid(b"signpost")
@@ -71,37 +85,46 @@ pub fn zone_name(text: &str) -> Result<Name, String> {
 
 /// Parses the pod name of an instance. It may have 200 octets, so that object names derived from it fit into 253.
 pub fn pod_name(text: &str) -> Result<String, String> {
-    let is_valid = text.len() <= 200 && are_labels(text);
-    let expected = "a pod name: DNS labels separated by dots, up to 200 octets";
-    is_valid.then(|| text.to_owned()).ok_or_else(|| is_not(text, expected))
+    if text.len() > 200 || !are_labels(text) {
+        return Err(is_not(text, "a pod name: DNS labels separated by dots, up to 200 octets"));
+    }
+    Ok(text.to_owned())
 }
 
 /// Reports whether the text is a valid, non-empty value of a Kubernetes label, such as the region of a node.
 pub fn is_topology(text: &str) -> bool {
     let bytes = text.as_bytes();
-    let inner = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
-    let edge = |b: Option<&u8>| b.is_some_and(u8::is_ascii_alphanumeric);
-    bytes.len() <= 63 && edge(bytes.first()) && edge(bytes.last()) && bytes.iter().all(inner)
+    bytes.len() <= 63
+        && bytes.first().is_some_and(u8::is_ascii_alphanumeric)
+        && bytes.last().is_some_and(u8::is_ascii_alphanumeric)
+        && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
 }
 
 /// Parses a region, availability zone or network. The syntax is that of the node labels with which they are compared.
 pub fn topology(text: &str) -> Result<Arc<str>, String> {
     let expected = "a topology name: 1 to 63 letters, digits and inner `-`, `_`, `.` (a Kubernetes label value)";
-    is_topology(text).then(|| text.into()).ok_or_else(|| is_not(text, expected))
+    if is_topology(text) { Ok(text.into()) } else { Err(is_not(text, expected)) }
+}
+
+pub(super) fn ip_address(text: &str) -> Result<IpAddr, String> {
+    text.parse().map_err(|_| is_not(text, "an IP address"))
 }
 
 /// Parses a unicast IP address with a port.
 pub fn socket_address(text: &str) -> Result<SocketAddr, String> {
     let expected = "an address with a port, as in 127.0.0.1:53 or [::1]:53";
     let address: SocketAddr = text.parse().map_err(|_| is_not(text, expected))?;
-    match address.ip() {
-        _ if address.port() == 0 => Err(format!("{address}: a port from 1 to 65535 is needed")),
-        ip if ip.is_multicast() || ip == Ipv4Addr::BROADCAST => {
-            Err(format!("{address}: nothing can listen on a multicast or broadcast address"))
-        }
-        ip if ip != ip.to_canonical() => Err(format!("{text:.80} is IPv4 written as IPv6: write it as IPv4")),
-        _ => Ok(address),
+    let ip = address.ip();
+    if address.port() == 0 {
+        return Err(format!("{address}: a port from 1 to 65535 is needed"));
     }
+    if ip.is_multicast() || ip == Ipv4Addr::BROADCAST {
+        return Err(format!("{address}: nothing can listen on a multicast or broadcast address"));
+    }
+    if ip != ip.to_canonical() {
+        return Err(format!("{text:.80} is IPv4 written as IPv6: write it as IPv4"));
+    }
+    Ok(address)
 }
 
 /// Parses a CIDR without host bits.

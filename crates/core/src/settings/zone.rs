@@ -88,7 +88,8 @@ impl DnssecConfig {
     fn read(at: &Key<'_>, zone: &Name) -> Option<DnssecConfig> {
         let key = at.required("keys");
         let directory = key.relative_path()?;
-        Some(DnssecConfig { keys: Arc::new(key.check(at.document.machine.zone_keys(&directory, zone))?), directory })
+        let keys = key.check(at.document.machine.zone_keys(&directory, zone))?;
+        Some(DnssecConfig { directory, keys: Arc::new(keys) })
     }
 }
 
@@ -172,13 +173,12 @@ impl ZoneConfig {
     /// one, the zone with the closest `domain`.
     pub(crate) fn position_for(zones: &[ZoneConfig], host: &HostName) -> Option<usize> {
         let name = Name::parse(host.as_str()).ok()?;
-        let closest = |suffix: fn(&ZoneConfig) -> &Name| {
-            let enclosing = zones.iter().enumerate().filter(|(_, zone)| name.is_at_or_below(suffix(zone)));
-            enclosing.max_by_key(|(_, zone)| suffix(zone).as_wire().len())
-        };
-        match closest(|zone| &zone.name) {
-            Some((at, zone)) => (zone.schema == Schema::Hosts && zone.domain.is_none()).then_some(at),
-            None => closest(ZoneConfig::host_domain).map(|(at, _)| at),
+        match closest_enclosing(zones, &name, |zone| &zone.name) {
+            Some(position) => {
+                let zone = &zones[position];
+                (zone.schema == Schema::Hosts && zone.domain.is_none()).then_some(position)
+            }
+            None => closest_enclosing(zones, &name, ZoneConfig::host_domain),
         }
     }
 
@@ -243,6 +243,7 @@ impl ZoneConfig {
         for at in &entries {
             let zone = ZoneConfig::read(at, clusters);
             if let Some(first) = earlier_use(&mut names, zone.name.clone(), &at.path) {
+                // The root stands in for an invalid name, which already has an error.
                 let is_valid = zone.name.label_count() > 0;
                 at.key("name").report_if(is_valid, format!("the zone {} is listed twice, first as {first}", zone.name));
             }
@@ -293,9 +294,7 @@ impl ZoneConfig {
             claims: ClaimRule::read_all(&at.key("claims"), domain.as_ref().unwrap_or(&name), schema == Hosts, clusters),
             ingress_classes: read_classes(&at.key("ingressClasses")),
             gateway_classes: read_classes(&at.key("gatewayClasses")),
-            probe: at
-                .key("probe")
-                .parse(|text| ProbeSpec::parse_for_route(text).map_err(|error| format!("{} {error}", quoted(text)))),
+            probe: at.key("probe").parse(route_probe),
             https_records: at.key("httpsRecords").flag().unwrap_or(true) && schema.has_services(),
             acme_challenges: at.key("acmeChallenges").parse(|text| acme_domain(text, &name)),
             accepts_updates: false,
@@ -325,16 +324,24 @@ impl ZoneConfig {
             let is_misplaced = self.schema != Schema::Hosts && at.key(name).is_set();
             at.key(name).report_if(is_misplaced, format_args!("`{name}` needs the schema `hosts`"));
         }
-        let mut listed = self.orders().flat_map(TrafficOrder::clusters).filter(|_| self.schema == Schema::Mcs);
-        if let Some(name) = listed.find(|name| clusters.with_addresses.contains(&name.as_str())) {
-            at.key("schema")
-                .report(format!("{name} has `addresses`, but `mcs` only serves clusters with ServiceExports"));
-        }
-        let for_services = ["services", "order", "clients", "returnAfter"].map(|name| (name, ""));
-        for (name, reason) in for_services.into_iter().chain([("httpsRecords", ", which has no generated records")]) {
-            if self.schema == Schema::Static && at.key(name).is_set() {
-                at.key(name).report(format!("`{name}` is not allowed in a zone with the schema `static`{reason}"));
+
+        if self.schema == Schema::Mcs {
+            let mut listed = self.orders().flat_map(TrafficOrder::clusters);
+            if let Some(name) = listed.find(|name| clusters.with_addresses.contains(&name.as_str())) {
+                at.key("schema")
+                    .report(format!("{name} has `addresses`, but `mcs` only serves clusters with ServiceExports"));
             }
+        }
+
+        if self.schema == Schema::Static {
+            for name in ["services", "order", "clients", "returnAfter"] {
+                let key = at.key(name);
+                key.report_if(key.is_set(), format_args!("`{name}` is not allowed in a zone with the schema `static`"));
+            }
+            at.key("httpsRecords").report_if(
+                at.key("httpsRecords").is_set(),
+                "`httpsRecords` is not allowed in a zone with the schema `static`, which has no generated records",
+            );
         }
     }
 
@@ -347,7 +354,7 @@ impl ZoneConfig {
     ) -> HashMap<FederatedKey, ServiceConfig> {
         let mut services = HashMap::new();
         let mut keys = HashMap::new();
-        for (i, at) in at.list(10_000, "services").iter().enumerate() {
+        for (index, at) in at.list(10_000, "services").iter().enumerate() {
             let key = self.read_service_key(at);
             let modes = Modes::read(at, modes);
             let service = ServiceConfig {
@@ -362,7 +369,7 @@ impl ZoneConfig {
                 addresses: at.key("addresses").values(100, "addresses", published_address),
             };
             let Some(key) = key else { continue };
-            if let Some(first) = keys.insert(key.clone(), i) {
+            if let Some(first) = keys.insert(key.clone(), index) {
                 let name = at.key("host").if_set().unwrap_or(at.key("name"));
                 at.shown_at(&name).report(format!("the service {key} is listed twice, first as services[{first}]"));
             }
@@ -373,23 +380,24 @@ impl ZoneConfig {
 
     /// Reads the service or host name to which an entry of `services` applies.
     fn read_service_key(&self, at: &Key<'_>) -> Option<FederatedKey> {
-        let [name, namespace, host] = ["name", "namespace", "host"].map(|name| at.key(name));
-        let require = |name| at.report_if(!at.key(name).is_set(), format_args!("the key `{name}` is missing"));
+        let name = at.key("name");
+        let namespace = at.key("namespace");
+        let host = at.key("host");
         if self.schema == Schema::Hosts {
-            if let Some(other) = name.if_set().or(namespace.if_set()) {
+            if let Some(misplaced) = name.if_set().or(namespace.if_set()) {
                 let advice = "in a zone with the schema `hosts`, write `host` instead of `name` and `namespace`";
-                at.shown_at(&other).report(advice);
+                at.shown_at(&misplaced).report(advice);
                 return None;
             }
-            require("host");
+            at.report_if(!host.is_set(), "the key `host` is missing");
             return host.parse(|text| host_in_zone(text, self.host_domain())).map(FederatedKey::Host);
         }
         if host.text().is_some() {
             host.report("`host` needs the schema `hosts`");
             return None;
         }
-        require("name");
-        require("namespace");
+        at.report_if(!name.is_set(), "the key `name` is missing");
+        at.report_if(!namespace.is_set(), "the key `namespace` is missing");
         let name = name.parse(Label::parse);
         let namespace = namespace.parse(Label::parse);
         Some(FederatedKey::Service(ServiceKey { namespace: namespace?, name: name? }))
@@ -412,18 +420,23 @@ impl Modes {
     fn read(at: &Key<'_>, defaults: Modes) -> Modes {
         let spare = at.key("spare").number(0..=255, "addresses").unwrap_or(defaults.spare);
         let nearest = AnswerMode::Nearest { spare };
-        let mode = |name, default| {
-            let default = if matches!(default, AnswerMode::Nearest { .. }) { nearest } else { default };
-            let modes = [("ordered", AnswerMode::Ordered), ("nearest", nearest), ("single", AnswerMode::Single)];
-            at.key(name).word(&modes).unwrap_or(default)
-        };
-        let external = mode("externalMode", defaults.external);
-        let internal = mode("internalMode", defaults.internal);
+        let external = AnswerMode::read(&at.key("externalMode"), defaults.external, spare);
+        let internal = AnswerMode::read(&at.key("internalMode"), defaults.internal, spare);
         at.key("spare").report_if(
             at.key("spare").is_set() && external != nearest && internal != nearest,
             "`spare` applies only to the mode `nearest`, but neither externalMode nor internalMode is set to it",
         );
         Modes { external, internal, spare }
+    }
+}
+
+impl AnswerMode {
+    /// Reads the keyword of a mode. The mode `nearest` gets `spare`, even if it is inherited from `default`.
+    fn read(at: &Key<'_>, default: AnswerMode, spare: u8) -> AnswerMode {
+        let nearest = AnswerMode::Nearest { spare };
+        let default = if matches!(default, AnswerMode::Nearest { .. }) { nearest } else { default };
+        let modes = [("ordered", AnswerMode::Ordered), ("nearest", nearest), ("single", AnswerMode::Single)];
+        at.word(&modes).unwrap_or(default)
     }
 }
 
@@ -439,10 +452,18 @@ impl BalancerNameMode {
     }
 }
 
+/// Returns the position of the zone with the longest `suffix` that contains `name`.
+fn closest_enclosing(zones: &[ZoneConfig], name: &Name, suffix: fn(&ZoneConfig) -> &Name) -> Option<usize> {
+    let enclosing = zones.iter().enumerate().filter(|(_, zone)| name.is_at_or_below(suffix(zone)));
+    let (position, _) = enclosing.max_by_key(|(_, zone)| suffix(zone).as_wire().len())?;
+    Some(position)
+}
+
 /// Reports each `domain` whose host names would all belong to another zone.
 fn check_domains(entries: &[Key<'_>], zones: &[ZoneConfig]) {
     let mut used = HashMap::new();
-    for (at, domain) in entries.iter().zip(zones).filter_map(|(at, zone)| Some((at, zone.domain.as_ref()?))) {
+    for (at, zone) in entries.iter().zip(zones) {
+        let Some(domain) = &zone.domain else { continue };
         let mut valid_names = zones.iter().map(|zone| &zone.name).filter(|name| name.label_count() > 0);
         if let Some(zone) = valid_names.find(|name| domain.is_at_or_below(name)) {
             at.key("domain").report(format!(
@@ -466,8 +487,15 @@ fn read_return_after(at: &Key<'_>) -> Option<Duration> {
 
 /// Reads a list of IngressClasses or GatewayClasses. Returns `None` for the word `all`, which is the default.
 fn read_classes(at: &Key<'_>) -> Option<Vec<Arc<str>>> {
-    let class = |text: &str| is_topology(text).then(|| text.into()).ok_or_else(|| is_not(text, "the name of a class"));
-    at.unless_all().map(|at| at.values(100, "classes", class))
+    at.unless_all().map(|at| at.values(100, "classes", class_name))
+}
+
+fn class_name(text: &str) -> Result<Arc<str>, String> {
+    if is_topology(text) { Ok(text.into()) } else { Err(is_not(text, "the name of a class")) }
+}
+
+fn route_probe(text: &str) -> Result<ProbeSpec, String> {
+    ProbeSpec::parse_for_route(text).map_err(|error| format!("{} {error}", quoted(text)))
 }
 
 /// Parses a host name or wildcard that must be in the zone.
@@ -478,15 +506,19 @@ fn host_in_zone(text: &str, zone: &Name) -> Result<HostName, String> {
     if name.is_at_or_below(zone) { Ok(host) } else { Err(format!("{name} is outside the zone {zone}")) }
 }
 
-/// Parses the domain to which the ACME challenges of `zone` are delegated. Labels with an underscore (`_acme`) are common.
+/// Parses the domain to which the ACME challenges of `zone` are delegated.
 fn acme_domain(text: &str, zone: &Name) -> Result<Name, String> {
-    let is_valid = |label: &[u8]| label.iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'));
     let domain = Name::parse(&text.to_ascii_lowercase()).ok();
-    match domain.filter(|domain| domain.label_count() > 0 && domain.labels().all(is_valid)) {
+    match domain.filter(|domain| domain.label_count() > 0 && domain.labels().all(is_acme_label)) {
         None => Err(is_not(text, "a domain name, as in acme.example.net")),
         Some(domain) if domain == *zone => Err(format!(
             "{domain} is this zone, which ACME clients cannot write to; use another zone, or a delegated subdomain"
         )),
         Some(domain) => Ok(domain),
     }
+}
+
+/// Reports whether a domain for ACME challenges may have this label. Underscores, as in `_acme`, are common.
+fn is_acme_label(label: &[u8]) -> bool {
+    label.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
 }
