@@ -28,6 +28,7 @@ pub fn ranks_by_time(round_trips: &[(ClusterId, Duration)], cluster_count: usize
     sorted.sort_by_key(|(_, time)| *time);
     let mut ranks = vec![MAX_DISTANCE_RANK + 1; cluster_count];
     let mut rank = OTHER_REGION - 1;
+    // Longest time that still belongs to the current rank.
     let mut limit = None;
     for (cluster, time) in sorted {
         if limit.is_none_or(|limit| time > limit) {
@@ -46,23 +47,37 @@ pub fn parse_latency_file(
     find_cluster: impl Fn(&str) -> Option<ClusterId>,
 ) -> (BTreeMap<IpNet, RoundTrips>, Vec<PlaceFileError>) {
     let mut networks = BTreeMap::<IpNet, RoundTrips>::new();
-    let mut add = |words: &[&str]| {
-        let &[cidr, name, milliseconds] = words else { return Err(PlaceLineError::LatencyWords(words.len())) };
-        let cidr = parse_cidr(cidr)?;
-        let cluster = find_cluster(name).ok_or_else(|| PlaceLineError::UnknownCluster(clip(name, MAX_QUOTED)))?;
-        let number = milliseconds.parse().ok().filter(|number: &f64| (0.0..=MAX_MILLISECONDS).contains(number));
-        let number = number.ok_or_else(|| PlaceLineError::Milliseconds(clip(milliseconds, MAX_QUOTED)))?;
-        let round_trips = networks.entry(cidr).or_default();
-        if round_trips.iter().any(|(known, _)| *known == cluster) {
-            return Err(PlaceLineError::RepeatedTime { cidr, cluster: name.to_owned() });
+    let mut faults = Vec::new();
+    for (line, words) in lines_of_words(text) {
+        if let Err(fault) = add_line(&mut networks, &words, &find_cluster) {
+            faults.push(PlaceFileError { line, fault });
         }
-        round_trips.push((cluster, Duration::from_micros((number * 1e3).round() as u64)));
-        Ok(())
-    };
-    let faults =
-        lines_of_words(text).filter_map(|(line, words)| Some(PlaceFileError { line, fault: add(&words).err()? }));
-    let faults = faults.collect();
+    }
     (networks, faults)
+}
+
+/// Adds the round-trip time in the `words` of one line to `networks`.
+fn add_line(
+    networks: &mut BTreeMap<IpNet, RoundTrips>,
+    words: &[&str],
+    find_cluster: impl Fn(&str) -> Option<ClusterId>,
+) -> Result<(), PlaceLineError> {
+    let &[cidr, name, milliseconds] = words else { return Err(PlaceLineError::LatencyWords(words.len())) };
+    let cidr = parse_cidr(cidr)?;
+    let cluster = find_cluster(name).ok_or_else(|| PlaceLineError::UnknownCluster(clip(name, MAX_QUOTED)))?;
+    let time = match milliseconds.parse::<f64>() {
+        Ok(number) if (0.0..=MAX_MILLISECONDS).contains(&number) => {
+            Duration::from_micros((number * 1e3).round() as u64)
+        }
+        _ => return Err(PlaceLineError::Milliseconds(clip(milliseconds, MAX_QUOTED))),
+    };
+
+    let round_trips = networks.entry(cidr).or_default();
+    if round_trips.iter().any(|(known, _)| *known == cluster) {
+        return Err(PlaceLineError::RepeatedTime { cidr, cluster: name.to_owned() });
+    }
+    round_trips.push((cluster, time));
+    Ok(())
 }
 
 #[cfg(test)]

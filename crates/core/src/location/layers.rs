@@ -12,6 +12,7 @@ type AddressRange = (u128, u128);
 /// counts.
 pub fn merge_layers<T>(layers: impl IntoIterator<Item = Vec<(IpNet, T)>>) -> Vec<(IpNet, T)> {
     let mut all: Vec<(IpNet, T)> = Vec::new();
+    // Addresses of the earlier layers, for IPv4 and for IPv6.
     let mut covered = [Vec::new(), Vec::new()];
     for layer in layers {
         let before = all.len();
@@ -19,7 +20,9 @@ pub fn merge_layers<T>(layers: impl IntoIterator<Item = Vec<(IpNet, T)>>) -> Vec
         for (net, _) in &all[before..] {
             covered[family(net)].push(range_of(net));
         }
-        covered.iter_mut().for_each(merge_ranges);
+        for ranges in &mut covered {
+            merge_ranges(ranges);
+        }
     }
     all
 }
@@ -42,18 +45,19 @@ fn to_number(address: IpAddr) -> u128 {
 /// Sorts the ranges and joins those that overlap or touch.
 fn merge_ranges(ranges: &mut Vec<AddressRange>) {
     ranges.sort_unstable();
-    ranges.dedup_by(|next, kept| {
-        let touches = kept.1.checked_add(1).is_none_or(|behind| next.0 <= behind);
+    ranges.dedup_by(|(next_first, next_last), (_, kept_last)| {
+        let touches = kept_last.checked_add(1).is_none_or(|behind| *next_first <= behind);
         if touches {
-            kept.1 = kept.1.max(next.1);
+            *kept_last = (*kept_last).max(*next_last);
         }
         touches
     });
 }
 
+/// Reports whether one of the sorted and merged `ranges` contains all addresses from `first` to `last`.
 fn contains(ranges: &[AddressRange], (first, last): AddressRange) -> bool {
     let behind = ranges.partition_point(|range| range.0 <= first);
-    behind.checked_sub(1).is_some_and(|n| last <= ranges[n].1)
+    behind.checked_sub(1).is_some_and(|index| last <= ranges[index].1)
 }
 
 #[cfg(test)]

@@ -209,8 +209,8 @@ pub fn read_database(
     let mut places: Vec<(IpNet, GeoLocation)> = Vec::new();
     // Many networks share a record, so each record is decoded only once.
     let mut locations: HashMap<usize, Option<GeoLocation>> = HashMap::new();
-    for (n, found) in networks.enumerate() {
-        if n >= MAX_NETWORKS {
+    for (index, found) in networks.enumerate() {
+        if index >= MAX_NETWORKS {
             return Err(DatabaseError::TooMany);
         }
         let found = found.map_err(DatabaseError::Broken)?;
@@ -225,16 +225,24 @@ pub fn read_database(
         if let Some(location) = location {
             let network = found.network().map_err(DatabaseError::Broken)?;
             // A prefix is never longer than an address, so this never fails.
-            let Ok(mut net) = IpNet::new(network.ip(), network.prefix()).map(|net| net.trunc()) else { continue };
-            while let Some(whole) = net.supernet()
-                && places.pop_if(|(last, at)| at == location && last.is_sibling(&net)).is_some()
-            {
-                net = whole;
-            }
-            places.push((net, location.clone()));
+            let Ok(net) = IpNet::new(network.ip(), network.prefix()) else { continue };
+            push_joined(&mut places, net.trunc(), location);
         }
     }
     Ok(places)
+}
+
+/// Appends a network to `places`. While the last entry is its other half with the same location, joins the two.
+fn push_joined(places: &mut Vec<(IpNet, GeoLocation)>, mut net: IpNet, location: &GeoLocation) {
+    while let Some(whole) = net.supernet()
+        && let Some((last_net, last_location)) = places.last()
+        && last_location == location
+        && last_net.is_sibling(&net)
+    {
+        places.pop();
+        net = whole;
+    }
+    places.push((net, location.clone()));
 }
 
 /// Summary of the first records of a database. It is used to tell the operator why the database locates no client.
@@ -257,9 +265,9 @@ pub fn sample_records(octets: &[u8]) -> Result<RecordSample, DatabaseError> {
         let keys: Option<HashMap<&str, IgnoredAny>> = found.decode().unwrap_or_default();
         sample.keys.extend(keys.unwrap_or_default().into_keys().map(str::to_owned));
         let record: Option<DatabaseRecord<'_>> = found.decode().map_err(DatabaseError::Broken)?;
-        let info = record.map(NetworkInfo::from);
-        sample.has_codes |= info
-            .is_some_and(|info| info.country.is_some() || info.continent.is_some() || info.autonomous_system.is_some());
+        if let Some(info) = record.map(NetworkInfo::from) {
+            sample.has_codes |= info.country.is_some() || info.continent.is_some() || info.autonomous_system.is_some();
+        }
     }
     Ok(sample)
 }

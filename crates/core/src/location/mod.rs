@@ -72,8 +72,12 @@ impl ClientTable {
         for (cluster, nets) in clusters {
             for &net in nets {
                 match unmapped(net) {
-                    IpNet::V4(n) => v4.push((ClientRange { first: n.network(), last: n.broadcast(), cluster }, net)),
-                    IpNet::V6(n) => v6.push((ClientRange { first: n.network(), last: n.broadcast(), cluster }, net)),
+                    IpNet::V4(prefix) => {
+                        v4.push((ClientRange { first: prefix.network(), last: prefix.broadcast(), cluster }, net));
+                    }
+                    IpNet::V6(prefix) => {
+                        v6.push((ClientRange { first: prefix.network(), last: prefix.broadcast(), cluster }, net));
+                    }
                 }
             }
         }
@@ -92,15 +96,14 @@ impl ClientTable {
 
 /// Converts a range of IPv4-mapped addresses to IPv4.
 fn unmapped(net: IpNet) -> IpNet {
-    match (net, net.network()) {
-        (IpNet::V6(v6), IpAddr::V6(first)) if v6.prefix_len() >= 96 => match first.to_ipv4_mapped() {
-            Some(first) => ipnet::Ipv4Net::new(first, v6.prefix_len() - 96)
-                .map(IpNet::V4)
-                .expect("an IPv4-mapped prefix has 96 to 128 bits"),
-            None => net,
-        },
-        _ => net,
+    if let IpNet::V6(v6) = net
+        && v6.prefix_len() >= 96
+        && let Some(first) = v6.network().to_ipv4_mapped()
+    {
+        let v4 = ipnet::Ipv4Net::new(first, v6.prefix_len() - 96).expect("an IPv4-mapped prefix has 96 to 128 bits");
+        return IpNet::V4(v4);
     }
+    net
 }
 
 /// Sorts the ranges and drops those that are nested in another one of the same cluster.
@@ -113,9 +116,9 @@ fn disjoint<A: Ord + Copy>(
     let mut kept: Vec<(ClientRange<A>, IpNet)> = Vec::with_capacity(ranges.len());
     for (range, net) in ranges {
         match kept.last() {
-            Some((last, outer)) if range.first <= last.last => {
-                if last.cluster != range.cluster {
-                    let mut both = [(last.cluster, *outer), (range.cluster, net)];
+            Some((outer, outer_net)) if range.first <= outer.last => {
+                if outer.cluster != range.cluster {
+                    let mut both = [(outer.cluster, *outer_net), (range.cluster, net)];
                     both.sort_by_key(|(cluster, _)| *cluster);
                     return Err(Box::new(ClientCidrOverlap { one: both[0], other: both[1] }));
                 }

@@ -58,7 +58,7 @@ impl GeoCode {
     }
 }
 
-/// Knowledge from which the order of the clusters for a client network follows.
+/// Data from which the order of the clusters for a client network is computed.
 pub enum ClientPosition {
     Located(GeoLocation),
     /// Distance rank of each cluster, from measured round-trip times.
@@ -92,8 +92,12 @@ impl RegionDistances<'_> {
 
     /// Returns the distance in kilometres, or `None` if it is unknown.
     pub fn distance(&self, location: &GeoLocation, region: &Region) -> Option<u32> {
-        let configured = location.region.as_ref().and_then(|here| self.configured(here, region));
-        configured.or_else(|| Some(self.locate(location)?.kilometers_to(self.coordinates(region)?)))
+        if let Some(client_region) = &location.region
+            && let Some(kilometers) = self.configured(client_region, region)
+        {
+            return Some(kilometers);
+        }
+        Some(self.locate(location)?.kilometers_to(self.coordinates(region)?))
     }
 
     /// Returns the coordinates of a location, or else those of its region.
@@ -111,32 +115,55 @@ pub fn distance_ranks(
     sites: &[ClusterSite<'_>],
     region_distances: &RegionDistances<'_>,
 ) -> Box<[u8]> {
-    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-    enum Near {
-        Rank(u8),
-        Kilometers(u32),
-        Unknown,
-    }
-    let near = |site: &ClusterSite<'_>| match site.region {
-        Some(region) if location.region.as_ref() == Some(region) => {
-            let shared = location.availability_zones.iter().any(|zone| site.availability_zones.contains(zone));
-            Near::Rank(if shared { SAME_AVAILABILITY_ZONE } else { SAME_REGION })
-        }
-        Some(region) => region_distances.distance(location, region).map_or(Near::Unknown, Near::Kilometers),
-        None => Near::Unknown,
-    };
-    let near: Vec<Near> = sites.iter().map(near).collect();
-    let mut steps: Vec<Near> = near.iter().filter(|near| matches!(near, Near::Kilometers(_))).copied().collect();
+    let distances: Vec<SiteDistance> =
+        sites.iter().map(|site| SiteDistance::between(location, site, region_distances)).collect();
+    // Each different distance to another region gets one rank.
+    let mut steps: Vec<u32> = distances.iter().filter_map(SiteDistance::kilometers).collect();
     steps.sort_unstable();
     steps.dedup();
-    let step = |n: usize| u8::try_from(n).unwrap_or(u8::MAX).saturating_add(OTHER_REGION).min(MAX_DISTANCE_RANK);
-    let rank = |near: &Near| match near {
-        Near::Rank(rank) => *rank,
-        Near::Kilometers(_) => step(steps.partition_point(|step| step < near)),
-        Near::Unknown if steps.is_empty() => OTHER_REGION,
-        Near::Unknown => step(steps.len() - 1) + 1,
-    };
-    near.iter().map(rank).collect()
+    distances.iter().map(|distance| distance.rank(&steps)).collect()
+}
+
+/// Distance from a client to a cluster.
+enum SiteDistance {
+    SameAvailabilityZone,
+    SameRegion,
+    Kilometers(u32),
+    Unknown,
+}
+
+impl SiteDistance {
+    fn between(location: &GeoLocation, site: &ClusterSite<'_>, region_distances: &RegionDistances<'_>) -> SiteDistance {
+        let Some(region) = site.region else { return SiteDistance::Unknown };
+        if location.region.as_ref() != Some(region) {
+            return region_distances.distance(location, region).map_or(SiteDistance::Unknown, SiteDistance::Kilometers);
+        }
+        if location.availability_zones.iter().any(|zone| site.availability_zones.contains(zone)) {
+            SiteDistance::SameAvailabilityZone
+        } else {
+            SiteDistance::SameRegion
+        }
+    }
+
+    fn kilometers(&self) -> Option<u32> {
+        if let SiteDistance::Kilometers(kilometers) = self { Some(*kilometers) } else { None }
+    }
+
+    /// Returns the distance rank. `steps` has the different distances to all clusters in other regions, sorted.
+    fn rank(&self, steps: &[u32]) -> u8 {
+        match self {
+            SiteDistance::SameAvailabilityZone => SAME_AVAILABILITY_ZONE,
+            SiteDistance::SameRegion => SAME_REGION,
+            SiteDistance::Kilometers(kilometers) => rank_of_step(steps.partition_point(|step| step < kilometers)),
+            SiteDistance::Unknown if steps.is_empty() => OTHER_REGION,
+            SiteDistance::Unknown => rank_of_step(steps.len() - 1) + 1,
+        }
+    }
+}
+
+/// Returns the distance rank of another region. `step` is the number of different distances that are shorter.
+fn rank_of_step(step: usize) -> u8 {
+    u8::try_from(step).unwrap_or(u8::MAX).saturating_add(OTHER_REGION).min(MAX_DISTANCE_RANK)
 }
 
 /// Index of one preference order of the clusters (nearest first) in [`ClientOrderings::orderings`].
@@ -177,7 +204,10 @@ impl ClientOrderings {
     ) -> ClientOrderings {
         let mut interner = OrderingInterner::new(sites.len());
         // The fallback can change, so it does not share its number with an equal order.
-        interner.orderings.extend(fallback.map(without_gaps));
+        if let Some(ranks) = fallback {
+            interner.orderings.push(without_gaps(ranks));
+        }
+
         let mut numbered = Vec::new();
         let mut omitted_prefixes = 0;
         for (net, position) in locations {
@@ -191,12 +221,15 @@ impl ClientOrderings {
             }
         }
         let prefix_count = numbered.len();
+
+        // The fallback is the value of 0.0.0.0/0 and ::/0, so that any other prefix takes precedence.
         let everywhere = [Ipv4Net::default().into(), Ipv6Net::default().into()].map(|net| (net, FALLBACK.0));
         let with_fallback = fallback.map(|_| PrefixMap::new(everywhere.iter().chain(&numbered).copied()));
         let (exact, subnets) = PrefixMap::with_subnets(numbered);
         let exact = Arc::new(exact);
         let subnets = subnets.map_or_else(|| exact.clone(), Arc::new);
-        let prefixes = [with_fallback.map_or(exact, Arc::new), subnets];
+        let sources = with_fallback.map_or(exact, Arc::new);
+        let prefixes = [sources, subnets];
         ClientOrderings { orderings: interner.orderings, prefixes, prefix_count, omitted_prefixes }
     }
 
@@ -251,8 +284,8 @@ impl ClientOrderings {
     pub fn memory_size(&self) -> usize {
         let orderings: usize = self.orderings.iter().map(|ranks| ranks.len() + size_of::<Box<[u8]>>()).sum();
         let [exact, subnets] = &self.prefixes;
-        let others = if Arc::ptr_eq(exact, subnets) { 0 } else { subnets.memory_size() };
-        orderings + exact.memory_size() + others
+        let subnets_size = if Arc::ptr_eq(exact, subnets) { 0 } else { subnets.memory_size() };
+        orderings + exact.memory_size() + subnets_size
     }
 }
 
@@ -268,6 +301,13 @@ struct OrderingInterner {
 #[derive(PartialEq, Eq, Hash)]
 struct LocationKey(Option<Region>, Vec<AvailabilityZone>, Option<(u64, u64)>);
 
+impl LocationKey {
+    fn new(location: &GeoLocation) -> LocationKey {
+        let bits = location.coordinates.map(|point| (point.latitude().to_bits(), point.longitude().to_bits()));
+        LocationKey(location.region.clone(), location.availability_zones.clone(), bits)
+    }
+}
+
 impl OrderingInterner {
     fn new(sites: usize) -> OrderingInterner {
         let unknown: Box<[u8]> = vec![OTHER_REGION; sites].into();
@@ -275,15 +315,14 @@ impl OrderingInterner {
         OrderingInterner { orderings: vec![unknown], numbers, locations: HashMap::new() }
     }
 
+    /// Returns the number of the order for clients at `location`; `None` if no number is left.
     fn ordering(
         &mut self,
         location: &GeoLocation,
         sites: &[ClusterSite<'_>],
         region_distances: &RegionDistances<'_>,
     ) -> Option<u16> {
-        let bits = |at: Coordinates| (at.latitude().to_bits(), at.longitude().to_bits());
-        let key =
-            LocationKey(location.region.clone(), location.availability_zones.clone(), location.coordinates.map(bits));
+        let key = LocationKey::new(location);
         if let Some(known) = self.locations.get(&key) {
             return *known;
         }
@@ -308,6 +347,5 @@ fn without_gaps(ranks: &[u8]) -> Box<[u8]> {
     let mut steps = ranks.to_vec();
     steps.sort_unstable();
     steps.dedup();
-    let renumber = |rank: &u8| OTHER_REGION + steps.partition_point(|step| step < rank) as u8;
-    ranks.iter().map(renumber).collect()
+    ranks.iter().map(|rank| OTHER_REGION + steps.partition_point(|step| step < rank) as u8).collect()
 }

@@ -47,53 +47,64 @@ pub fn parse_place_file(
     text: &str,
     is_known: impl Fn(&Region) -> bool,
 ) -> (Vec<(IpNet, GeoLocation)>, Vec<PlaceFileError>) {
-    let mut places: Vec<(IpNet, GeoLocation)> = Vec::new();
+    let mut parser = PlaceParser::default();
     let mut faults = Vec::new();
-    let mut seen: HashMap<IpNet, (usize, usize)> = HashMap::new();
-    let mut regions: HashMap<&str, (Region, bool)> = HashMap::new();
     for (line, words) in lines_of_words(text) {
-        let mut fault = |fault| faults.push(PlaceFileError { line, fault });
-        let (cidr, region, zone) = match words[..] {
-            [cidr, region] => (cidr, region, None),
-            [cidr, region, zone] => (cidr, region, Some(zone)),
-            _ => {
-                fault(PlaceLineError::Words(words.len()));
-                continue;
-            }
-        };
-        let cidr = match parse_cidr(cidr) {
-            Ok(cidr) => cidr,
-            Err(problem) => {
-                fault(problem);
-                continue;
-            }
-        };
-        let (known, is_known) = regions.entry(region).or_insert_with(|| {
-            let region = Region(Arc::from(region));
-            let is_known = is_known(&region);
-            (region, is_known)
-        });
-        if !*is_known {
-            fault(PlaceLineError::UnknownRegion(clip(region, MAX_QUOTED)));
-            continue;
-        }
-        let availability_zones = zone.map(|zone| AvailabilityZone(Arc::from(zone))).into_iter().collect();
-        let location = GeoLocation { region: Some(known.clone()), availability_zones, ..GeoLocation::default() };
-        match seen.get(&cidr) {
-            Some(&(_, at)) if places[at].1 == location => {}
-            Some(&(first, _)) => fault(PlaceLineError::Overlap { cidr, line: first }),
-            None => {
-                seen.insert(cidr, (line, places.len()));
-                places.push((cidr, location));
-            }
+        if let Err(fault) = parser.add_line(line, &words, &is_known) {
+            faults.push(PlaceFileError { line, fault });
         }
     }
-    (places, faults)
+    (parser.places, faults)
+}
+
+/// Content of the lines of a place file that were parsed so far.
+#[derive(Default)]
+struct PlaceParser<'a> {
+    places: Vec<(IpNet, GeoLocation)>,
+    /// Line number and index in `places` of each CIDR.
+    seen: HashMap<IpNet, (usize, usize)>,
+    /// Region of each name, shared by all its lines; `None` if the region is unknown.
+    regions: HashMap<&'a str, Option<Region>>,
+}
+
+impl<'a> PlaceParser<'a> {
+    fn add_line(
+        &mut self,
+        line: usize,
+        words: &[&'a str],
+        is_known: impl Fn(&Region) -> bool,
+    ) -> Result<(), PlaceLineError> {
+        let (cidr, name, zone) = match *words {
+            [cidr, name] => (cidr, name, None),
+            [cidr, name, zone] => (cidr, name, Some(zone)),
+            _ => return Err(PlaceLineError::Words(words.len())),
+        };
+        let cidr = parse_cidr(cidr)?;
+        let region = self.regions.entry(name).or_insert_with(|| {
+            let region = Region(Arc::from(name));
+            is_known(&region).then_some(region)
+        });
+        let Some(region) = region else { return Err(PlaceLineError::UnknownRegion(clip(name, MAX_QUOTED))) };
+        let availability_zones = zone.map(|zone| AvailabilityZone(Arc::from(zone))).into_iter().collect();
+        let location = GeoLocation { region: Some(region.clone()), availability_zones, ..GeoLocation::default() };
+
+        match self.seen.get(&cidr) {
+            // A CIDR may be repeated with the same location.
+            Some(&(_, index)) if self.places[index].1 == location => {}
+            Some(&(first_line, _)) => return Err(PlaceLineError::Overlap { cidr, line: first_line }),
+            None => {
+                self.seen.insert(cidr, (line, self.places.len()));
+                self.places.push((cidr, location));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Returns the number and the words of each line that has more than a comment.
 pub(super) fn lines_of_words(text: &str) -> impl Iterator<Item = (usize, Vec<&str>)> {
-    let words = text.lines().map(|line| Vec::from_iter(line.split('#').next().unwrap_or_default().split_whitespace()));
+    let without_comments = text.lines().map(|line| line.split('#').next().unwrap_or_default());
+    let words = without_comments.map(|line| Vec::from_iter(line.split_whitespace()));
     (1..).zip(words).filter(|(_, words)| !words.is_empty())
 }
 

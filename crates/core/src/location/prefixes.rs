@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::ops::BitXor;
 
 use ipnet::IpNet;
@@ -41,11 +41,12 @@ impl PrefixMap {
     /// first.
     pub fn with_subnets(prefixes: impl IntoIterator<Item = (IpNet, u16)>) -> (PrefixMap, Option<PrefixMap>) {
         let [v4, v6] = address_ranges(prefixes);
-        let subnets = [unify_blocks(&v4, SUBNET_BITS.0), unify_blocks(&v6, SUBNET_BITS.1)];
-        let subnets = match &subnets {
-            [None, None] => None,
-            [v4_subnets, v6_subnets] => {
-                Some(PrefixMap::from_ranges(v4_subnets.as_deref().unwrap_or(&v4), v6_subnets.as_deref().unwrap_or(&v6)))
+        let v4_subnets = unify_blocks(&v4, SUBNET_BITS.0);
+        let v6_subnets = unify_blocks(&v6, SUBNET_BITS.1);
+        let subnets = match (v4_subnets.as_deref(), v6_subnets.as_deref()) {
+            (None, None) => None,
+            (v4_subnets, v6_subnets) => {
+                Some(PrefixMap::from_ranges(v4_subnets.unwrap_or(&v4), v6_subnets.unwrap_or(&v6)))
             }
         };
         (PrefixMap::from_ranges(&v4, &v6), subnets)
@@ -62,7 +63,9 @@ impl PrefixMap {
     /// have this value.
     #[inline(never)]
     pub fn look_up(&self, address: &IpAddr) -> (u16, u8) {
-        self.finish(self.advance(self.begin(address).0).0, address)
+        let (progress, _) = self.begin(address);
+        let (progress, _) = self.advance(progress);
+        self.finish(progress, address)
     }
 
     /// Starts a [`look_up`](PrefixMap::look_up) that is split into three steps, so that the caller can do other work
@@ -152,16 +155,13 @@ pub(super) fn address_ranges(prefixes: impl IntoIterator<Item = (IpNet, u16)>) -
     let mut v6 = Vec::new();
     for (net, value) in prefixes {
         match super::unmapped(net) {
-            IpNet::V4(n) => {
-                let to_upper_bits = |address: Ipv4Addr| u128::from(address.to_bits()) << 96;
-                v4.push(PrefixRange {
-                    first: to_upper_bits(n.network()),
-                    last: to_upper_bits(n.broadcast()) | u128::MAX >> 32,
-                    value,
-                });
+            IpNet::V4(net) => {
+                let first = u128::from(net.network().to_bits()) << 96;
+                let last = (u128::from(net.broadcast().to_bits()) << 96) | (u128::MAX >> 32);
+                v4.push(PrefixRange { first, last, value });
             }
-            IpNet::V6(n) => {
-                v6.push(PrefixRange { first: n.network().to_bits(), last: n.broadcast().to_bits(), value });
+            IpNet::V6(net) => {
+                v6.push(PrefixRange { first: net.network().to_bits(), last: net.broadcast().to_bits(), value });
             }
         }
     }
@@ -220,18 +220,20 @@ fn unify_blocks(ranges: &[ValueRange<u128>], bits: u8) -> Option<Vec<ValueRange<
     // Value of the address before the current block.
     let mut before = 0;
     // Each group contains the ranges that start in one block.
-    for group in ranges.chunk_by(|one, next| one.first ^ next.first <= host_bits) {
+    for group in ranges.chunk_by(|range, next| (range.first ^ next.first) <= host_bits) {
         let first = group[0].first & !host_bits;
+        // The range from an earlier block continues until the first range of this group starts.
         let continued = (group[0].first != first).then_some(ValueRange { first, value: before });
         before = group[group.len() - 1].value;
         if group.len() == 1 && continued.is_none() {
             push_range(&mut unified, first, before);
             continue;
         }
+
         let last = first | host_bits;
-        let in_block = || continued.iter().chain(group);
-        let ends = in_block().skip(1).map(|next| next.first - 1).chain([last]);
-        let sizes = in_block().zip(ends).map(|(range, end)| (range.value, end - range.first + 1));
+        let in_block = continued.iter().chain(group);
+        let ends = in_block.clone().skip(1).map(|next| next.first - 1).chain([last]);
+        let sizes = in_block.zip(ends).map(|(range, end)| (range.value, end - range.first + 1));
         push_range(&mut unified, first, most_common_value(sizes));
         if let Some(behind) = last.checked_add(1) {
             push_range(&mut unified, behind, before);
@@ -245,8 +247,11 @@ fn unify_blocks(ranges: &[ValueRange<u128>], bits: u8) -> Option<Vec<ValueRange<
 /// lose nothing by getting a neighbour's answers.
 fn most_common_value(ranges: impl Iterator<Item = (u16, u128)>) -> u16 {
     let mut sizes = HashMap::new();
-    for (n, (value, size)) in ranges.enumerate().filter(|(_, (value, _))| *value != 0) {
-        sizes.entry(value).or_insert((0, Reverse(n))).0 += size;
+    for (position, (value, size)) in ranges.enumerate() {
+        if value != 0 {
+            let (total, _first_position) = sizes.entry(value).or_insert((0, Reverse(position)));
+            *total += size;
+        }
     }
     sizes.into_iter().max_by_key(|(_, size)| *size).map_or(0, |(value, _)| value)
 }
@@ -256,20 +261,21 @@ fn split_halves(all: &[ValueRange<u128>]) -> (Vec<ValueRange<u64>>, Vec<ValueRan
     let mut upper = Vec::new();
     let mut lower = Vec::<ValueRange<u128>>::new();
     let mut before = 0;
-    for (n, &ValueRange { first, value }) in all.iter().enumerate() {
+    for (index, &ValueRange { first, value }) in all.iter().enumerate() {
         let half = upper_half(first);
         let start = u128::from(half) << 64;
         if first == start {
             push_range(&mut upper, half, value);
         } else {
+            // This range starts inside a /64. If it is the first to do so, the /64 begins with the previous value.
             if lower.last().is_none_or(|last| last.first < start) {
                 push_range(&mut upper, half, MIXED);
                 lower.push(ValueRange { first: start, value: before });
             }
             lower.push(ValueRange { first, value });
-            // The value continues after this /64.
-            let continues = |_: &u64| all.get(n + 1).is_none_or(|next| upper_half(next.first) > half);
-            if let Some(behind) = half.checked_add(1).filter(continues) {
+            // The value of the last range in a /64 continues behind it.
+            let is_last_in_network = all.get(index + 1).is_none_or(|next| upper_half(next.first) > half);
+            if is_last_in_network && let Some(behind) = half.checked_add(1) {
                 push_range(&mut upper, behind, value);
             }
         }
@@ -285,9 +291,15 @@ pub(super) fn uniform_prefix_len<W: Copy + BitXor<Output = W> + Into<u128>>(
     before: Option<W>,
     behind: Option<W>,
 ) -> u8 {
-    let shared = |other: W| (address ^ other).into().leading_zeros() + 8 * size_of::<W>() as u32 - u128::BITS;
     // A prefix excludes another address if it is longer than the bits that both addresses share.
-    [before, behind].into_iter().flatten().map(|other| shared(other) as u8 + 1).max().unwrap_or(0)
+    let neighbours = [before, behind].into_iter().flatten();
+    neighbours.map(|neighbour| shared_bits(address, neighbour) as u8 + 1).max().unwrap_or(0)
+}
+
+/// Returns the number of leading bits that two addresses have in common.
+#[inline]
+fn shared_bits<W: BitXor<Output = W> + Into<u128>>(address: W, neighbour: W) -> u32 {
+    (address ^ neighbour).into().leading_zeros() + 8 * size_of::<W>() as u32 - u128::BITS
 }
 
 #[cfg(test)]

@@ -92,7 +92,9 @@ impl RangeTable {
         let mut bits = bits.get();
         while entry & RESULT == TABLE {
             let next = child_index(entry, address.wrapping_shl(bits));
-            (entry, bits) = (self.tables[next], bits + width(entry));
+            let child = self.tables[next];
+            bits += width(entry);
+            entry = child;
         }
         (
             LookupProgress { address, next: entry, bits: FOUND },
@@ -110,6 +112,7 @@ impl RangeTable {
         let RangeLine { ends, values } = &self.lines[line_index(entry)];
         let bits = entry >> INDEX_BITS;
         let address = order_preserving_i32((address.wrapping_shl(bits) >> 32) as u32);
+        // The number of ranges that end before the address is the index of its range. Counting needs no branch.
         let ended = ends[1..RANGES_PER_LINE].iter().map(|end| u32::from(*end < address)).sum::<u32>() as usize;
         // The first and the last range of a block each have a neighbour outside of the block. The block's
         // address at the opposite end replaces this neighbour. It is beyond the range's other neighbour, so
@@ -173,8 +176,8 @@ impl TableBuilder<'_> {
     /// Fills the first-level table of IPv4 or IPv6, which begins at index `start` of `tables`. Every entry gets a subtable,
     /// even if one entry would do, so that all look-ups take the same steps.
     fn add_root(&mut self, start: usize) {
-        for n in 0..1 << ROOT_BITS {
-            let block = Block { first: (n as u64) << (u64::BITS - ROOT_BITS), bits: ROOT_BITS };
+        for index in 0..1 << ROOT_BITS {
+            let block = Block { first: (index as u64) << (u64::BITS - ROOT_BITS), bits: ROOT_BITS };
             let table_start = self.tables.len();
             let entry = match self.leaf_entry(block) {
                 Some(entry) => {
@@ -183,7 +186,7 @@ impl TableBuilder<'_> {
                 }
                 None => self.add_table(block),
             };
-            self.tables[start + n] = entry;
+            self.tables[start + index] = entry;
         }
     }
 
@@ -214,9 +217,9 @@ impl TableBuilder<'_> {
             Some(entry) => entry,
             None if width == 0 => self.add_table(block),
             None => {
-                let [one, other] = block.halves();
-                self.fill(start, width - 1, one);
-                self.fill(start + (1 << (width - 1)), width - 1, other);
+                let [lower, upper] = block.halves();
+                self.fill(start, width - 1, lower);
+                self.fill(start + (1 << (width - 1)), width - 1, upper);
                 return;
             }
         };
@@ -227,7 +230,9 @@ impl TableBuilder<'_> {
     fn add_table(&mut self, block: Block) -> TableEntry {
         // With evenly spread ranges, nearly all entries then refer to a line and not to a further table.
         let count = self.ranges_in(block).0.len();
-        let width = (4 * count / RANGES_PER_LINE).max(2).ilog2().min(u64::BITS - block.bits).min((1 << WIDTH_BITS) - 1);
+        let wanted_width = (4 * count / RANGES_PER_LINE).max(2).ilog2();
+        // The width cannot exceed the remaining address bits, and must fit into a table entry.
+        let width = wanted_width.min(u64::BITS - block.bits).min((1 << WIDTH_BITS) - 1);
         let start = self.tables.len();
         self.tables.resize(start + (1 << width), 0);
         self.fill(start, width, block);
@@ -247,11 +252,15 @@ fn range_line(ranges: &[ValueRange<u64>], block: Block) -> Option<RangeLine> {
     if ranges.len() > RANGES_PER_LINE {
         return None;
     }
-    for (n, range) in ranges.iter().enumerate() {
-        line.values[n] = range.value;
-        if n > 0 {
+    for (index, range) in ranges.iter().enumerate() {
+        line.values[index] = range.value;
+        if index > 0 {
+            // A line stores only the upper half of the bits that follow the block's prefix.
             let first = range.first << block.bits;
-            line.ends[n] = (first as u32 == 0).then(|| order_preserving_i32((first >> 32) as u32 - 1))?;
+            if first as u32 != 0 {
+                return None;
+            }
+            line.ends[index] = order_preserving_i32((first >> 32) as u32 - 1);
         }
     }
     Some(line)

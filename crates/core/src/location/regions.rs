@@ -21,23 +21,29 @@ pub fn cloud_regions() -> impl Iterator<Item = &'static str> {
     rows().map(|(name, _)| name)
 }
 
-/// Returns the built-in regions of AWS. Only their names consist of an area, a compass direction and a number.
+/// Returns the built-in regions of AWS.
 pub fn aws_regions() -> impl Iterator<Item = (&'static str, Coordinates)> {
-    let is_direction = |part: &str| ["north", "south", "east", "west", "central"].iter().any(|d| part.starts_with(d));
-    let regions = COORDINATES.iter().map(|(name, coordinates)| (*name, *coordinates));
-    regions
-        .filter(move |(name, _)| matches!(name.split('-').collect::<Vec<_>>()[..], [_, part, _] if is_direction(part)))
+    COORDINATES.iter().map(|(name, coordinates)| (*name, *coordinates)).filter(|(name, _)| is_aws_name(name))
+}
+
+/// Reports whether a region's name consists of an area, a compass direction and a number. Only those of AWS do.
+fn is_aws_name(name: &str) -> bool {
+    let parts: Vec<&str> = name.split('-').collect();
+    let [_area, direction, _number] = parts[..] else { return false };
+    ["north", "south", "east", "west", "central"].iter().any(|prefix| direction.starts_with(prefix))
 }
 
 fn rows() -> impl Iterator<Item = (&'static str, Coordinates)> {
     let lines = REGIONS.lines().filter(|line| !line.starts_with('#'));
-    lines.map(|line| {
-        let mut fields = line.split(',');
-        let name = fields.next().unwrap_or_default();
-        let mut degrees = || fields.next().and_then(|field| field.parse().ok()).unwrap_or(f64::NAN);
-        let coordinates = Coordinates::new(degrees(), degrees());
-        (name, coordinates.expect("the built-in coordinates are valid"))
-    })
+    lines.map(|line| parse_row(line).expect("the built-in coordinates are valid"))
+}
+
+fn parse_row(line: &str) -> Option<(&str, Coordinates)> {
+    let mut fields = line.split(',');
+    let name = fields.next()?;
+    let latitude = fields.next()?.parse().ok()?;
+    let longitude = fields.next()?.parse().ok()?;
+    Some((name, Coordinates::new(latitude, longitude).ok()?))
 }
 
 #[cfg(test)]

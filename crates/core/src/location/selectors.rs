@@ -30,10 +30,15 @@ impl SelectorMap {
     ///
     /// Panics if one layer has more than 65,535 different values.
     pub fn new(layers: impl IntoIterator<Item = Vec<(IpNet, Selectors)>>) -> SelectorMap {
-        let layers: Vec<[Ranges; 2]> = layers.into_iter().map(flatten).collect();
-        let united = |family: usize, host_bits| unite(layers.iter().map(|layer| &layer[family]), host_bits);
-        let subnets = [united(0, u128::MAX >> SUBNET_BITS.0), united(1, u128::MAX >> SUBNET_BITS.1)];
-        SelectorMap { sources: [united(0, 0), united(1, 0)], subnets }
+        let mut v4 = Vec::new();
+        let mut v6 = Vec::new();
+        for layer in layers {
+            let [v4_ranges, v6_ranges] = flatten(layer);
+            v4.push(v4_ranges);
+            v6.push(v6_ranges);
+        }
+        let subnets = [unite(&v4, u128::MAX >> SUBNET_BITS.0), unite(&v6, u128::MAX >> SUBNET_BITS.1)];
+        SelectorMap { sources: [unite(&v4, 0), unite(&v6, 0)], subnets }
     }
 
     /// Returns the selectors of a client, and the length of a prefix whose clients all have them: the scope of RFC 7871.
@@ -44,8 +49,9 @@ impl SelectorMap {
             IpAddr::V6(address) => (1, address.to_bits()),
         };
         let ranges = if is_subnet { &self.subnets[family] } else { &self.sources[family] };
-        let at = position(ranges, bits);
-        let ((first, selectors), next) = (ranges[at], ranges.get(at + 1).map(|(first, _)| *first));
+        let index = position(ranges, bits);
+        let (first, selectors) = ranges[index];
+        let next = ranges.get(index + 1).map(|(first, _)| *first);
         (selectors, if is_subnet { uniform_prefix_len(bits, first.checked_sub(1), next) } else { 0 })
     }
 }
@@ -57,34 +63,49 @@ fn position(ranges: &Ranges, address: u128) -> usize {
 
 /// Converts nested prefixes to the ranges of IPv4 and of IPv6.
 fn flatten(layer: Vec<(IpNet, Selectors)>) -> [Ranges; 2] {
+    // `address_ranges` takes values of 16 bits, so each different set of selectors gets a number.
     let mut values = vec![0];
     let mut numbers = HashMap::from([(0, 0)]);
-    let number = |(net, selectors)| {
+    let families = address_ranges(layer.into_iter().map(|(net, selectors)| {
         let number = numbers.entry(selectors).or_insert_with(|| {
             values.push(selectors);
             u16::try_from(values.len() - 1).expect("a layer has one value for each region or country")
         });
         (net, *number)
-    };
-    let families = address_ranges(layer.into_iter().map(number));
+    }));
     families.map(|ranges| ranges.iter().map(|range| (range.first, values[usize::from(range.value)])).collect())
 }
 
 /// Returns ranges in which each block has the selectors of all its addresses in all `layers`. The addresses of a block
 /// differ only in `host_bits`.
-fn unite<'a>(layers: impl Iterator<Item = &'a Ranges> + Clone, host_bits: u128) -> Ranges {
-    let around = |(first, _): &(u128, _)| [Some(first & !host_bits), (first | host_bits).checked_add(1)];
-    let mut starts: Vec<u128> = layers.clone().flatten().flat_map(around).flatten().chain([0]).collect();
+fn unite(layers: &[Ranges], host_bits: u128) -> Ranges {
+    // The selectors can only change at a block in which a range starts, and behind that block.
+    let mut starts = vec![0];
+    for (first, _) in layers.iter().flatten() {
+        starts.push(first & !host_bits);
+        if let Some(behind) = (first | host_bits).checked_add(1) {
+            starts.push(behind);
+        }
+    }
     starts.sort_unstable();
     starts.dedup();
-    let of_block = |first: u128| {
-        let in_block = |ranges: &'a Ranges| &ranges[position(ranges, first)..=position(ranges, first | host_bits)];
-        (first, layers.clone().flat_map(in_block).fold(0, |all, (_, selectors)| all | selectors))
-    };
-    let mut united: Ranges = starts.into_iter().map(of_block).collect();
+
+    let mut united: Ranges =
+        starts.into_iter().map(|first| (first, selectors_between(layers, first, first | host_bits))).collect();
     united.dedup_by_key(|(_, selectors)| *selectors);
     united.shrink_to_fit();
     united
+}
+
+/// Returns the selectors that any address from `first` to `last` has in any of the `layers`.
+fn selectors_between(layers: &[Ranges], first: u128, last: u128) -> Selectors {
+    let mut all = 0;
+    for ranges in layers {
+        for (_, selectors) in &ranges[position(ranges, first)..=position(ranges, last)] {
+            all |= selectors;
+        }
+    }
+    all
 }
 
 #[cfg(test)]

@@ -7,6 +7,20 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 struct Range4(Ipv4Addr, u32);
 struct Range6(Ipv6Addr, u32);
 
+impl Range4 {
+    #[inline]
+    fn contains(&self, addr: Ipv4Addr) -> bool {
+        (addr.to_bits() ^ self.0.to_bits()) >> (32 - self.1) == 0
+    }
+}
+
+impl Range6 {
+    #[inline]
+    fn contains(&self, addr: Ipv6Addr) -> bool {
+        (addr.to_bits() ^ self.0.to_bits()) >> (128 - self.1) == 0
+    }
+}
+
 const fn v4(a: u8, b: u8, c: u8, d: u8, bits: u32) -> Range4 {
     Range4(Ipv4Addr::new(a, b, c, d), bits)
 }
@@ -108,16 +122,16 @@ pub fn is_special_purpose(addr: IpAddr) -> bool {
 }
 
 fn special_v4(addr: Ipv4Addr) -> bool {
-    let within = |range: &Range4| (addr.to_bits() ^ range.0.to_bits()) >> (32 - range.1) == 0;
-    SPECIAL_V4.iter().any(within) && !GLOBAL_V4.iter().any(within)
+    SPECIAL_V4.iter().any(|range| range.contains(addr)) && !GLOBAL_V4.iter().any(|range| range.contains(addr))
 }
 
 fn special_v6(addr: Ipv6Addr) -> bool {
-    let within = |range: &Range6| (addr.to_bits() ^ range.0.to_bits()) >> (128 - range.1) == 0;
-    if within(&GLOBAL_V6[0]) {
+    // The first global range is 64:ff9b::/96, whose last 32 bits are an IPv4 address.
+    if GLOBAL_V6[0].contains(addr) {
         return special_v4(Ipv4Addr::from_bits(addr.to_bits() as u32));
     }
-    (!within(&UNICAST_V6) || SPECIAL_V6.iter().any(within)) && !GLOBAL_V6.iter().any(within)
+    let is_special = !UNICAST_V6.contains(addr) || SPECIAL_V6.iter().any(|range| range.contains(addr));
+    is_special && !GLOBAL_V6.iter().any(|range| range.contains(addr))
 }
 
 #[cfg(test)]
