@@ -30,41 +30,52 @@ const EXCEPTION_OVERHEAD: usize = 13;
 /// The largest parts are omitted, so that one cluster's addresses cannot displace the votes on the others.
 pub fn summarize_votes<'a>(votes: impl Iterator<Item = (&'a ProbedAddress, Vote)>) -> (Arc<[BallotPart]>, usize) {
     let mut groups = BTreeMap::<PartKey<'_>, [Vec<&ProbedAddress>; 3]>::new();
-    votes.for_each(|(address, vote)| groups.entry(address.part_key()).or_default()[vote as usize].push(address));
+    for (address, vote) in votes {
+        let by_vote = groups.entry(address.part_key()).or_default();
+        by_vote[vote as usize].push(address);
+    }
+
     let mut sized: Vec<_> = groups.iter().filter_map(|(key, by_vote)| summarize_part(*key, by_vote)).collect();
     sized.sort_by_key(|(_, size)| *size);
+    let mut parts = Vec::new();
     let mut total = 0;
-    sized.retain(|(_, size)| {
+    for (part, size) in sized {
         total += size;
-        total <= Ballot::MAX_SIZE
-    });
-    sized.sort_by(|(a, _), (b, _)| a.key().cmp(&b.key()));
-    let omitted = groups.len() - sized.len();
-    (sized.into_iter().map(|(part, _)| part).collect(), omitted)
+        if total > Ballot::MAX_SIZE {
+            break;
+        }
+        parts.push(part);
+    }
+
+    parts.sort_by(|a, b| a.key().cmp(&b.key()));
+    let omitted = groups.len() - parts.len();
+    (parts.into(), omitted)
 }
 
 /// Returns a part with its size in bytes, or `None` if it exceeds a whole ballot.
 fn summarize_part(key: PartKey<'_>, by_vote: &[Vec<&ProbedAddress>; 3]) -> Option<(BallotPart, usize)> {
     let (cluster, family, shared) = key;
-    let count = |vote: &Vote| by_vote[*vote as usize].len();
-    let candidates = Vote::ALL.into_iter().filter(|vote| *vote != Vote::Down || count(vote) > MAX_LISTED_DOWN_VOTES);
-    let vote = candidates.max_by_key(count)?;
+    // The most frequent vote becomes that of the part, and the others are listed as exceptions.
+    let has_many_down_votes = by_vote[Vote::Down as usize].len() > MAX_LISTED_DOWN_VOTES;
+    let candidates = Vote::ALL.into_iter().filter(|vote| *vote != Vote::Down || has_many_down_votes);
+    let vote = candidates.max_by_key(|vote| by_vote[*vote as usize].len())?;
+
     let mut exceptions = BTreeMap::new();
     let mut size = PART_OVERHEAD + cluster.as_str().len();
-    for other in Vote::ALL.into_iter().filter(|other| *other != vote) {
-        for text in by_vote[other as usize].iter().map(ToString::to_string) {
+    for exception in Vote::ALL.into_iter().filter(|exception| *exception != vote) {
+        for text in by_vote[exception as usize].iter().map(ToString::to_string) {
             size += text.len() + EXCEPTION_OVERHEAD;
             if size > Ballot::MAX_SIZE {
                 return None;
             }
-            exceptions.insert(text, other);
+            exceptions.insert(text, exception);
         }
     }
     Some((BallotPart { cluster: cluster.clone(), family, shared, vote, exceptions }, size))
 }
 
 fn find_part<'a>(parts: &'a [BallotPart], key: PartKey<'_>) -> Option<&'a BallotPart> {
-    parts.binary_search_by(|part| part.key().cmp(&key)).ok().map(|at| &parts[at])
+    parts.binary_search_by(|part| part.key().cmp(&key)).ok().map(|index| &parts[index])
 }
 
 /// Ballots that count now.
@@ -104,13 +115,26 @@ pub struct ChangedVotes {
 
 impl ChangedVotes {
     fn add_differences(&mut self, old: &[BallotPart], new: &[BallotPart]) {
-        for (part, others) in old.iter().map(|part| (part, new)).chain(new.iter().map(|part| (part, old))) {
-            let Some(other) = find_part(others, part.key()).filter(|other| other.vote == part.vote) else {
-                self.parts.insert((part.cluster.clone(), part.shared));
-                continue;
-            };
-            let changed = part.exceptions.iter().filter(|(text, vote)| other.exceptions.get(*text) != Some(*vote));
-            self.addresses.extend(changed.filter_map(|(text, _)| ProbedAddress::parse(part.cluster.clone(), text)));
+        for part in old {
+            self.add_part(part, find_part(new, part.key()));
+        }
+        for part in new {
+            self.add_part(part, find_part(old, part.key()));
+        }
+    }
+
+    /// Adds the addresses on which `part` differs from its `counterpart` in the other version of a ballot.
+    fn add_part(&mut self, part: &BallotPart, counterpart: Option<&BallotPart>) {
+        let Some(counterpart) = counterpart.filter(|counterpart| counterpart.vote == part.vote) else {
+            self.parts.insert((part.cluster.clone(), part.shared));
+            return;
+        };
+        for (text, vote) in &part.exceptions {
+            if counterpart.exceptions.get(text) != Some(vote)
+                && let Some(address) = ProbedAddress::parse(part.cluster.clone(), text)
+            {
+                self.addresses.insert(address);
+            }
         }
     }
 }
@@ -119,29 +143,27 @@ impl BallotBox {
     /// Sets the voting clusters. Those that remain keep their ballots.
     pub fn set_voters(&mut self, clusters: Vec<Label>) {
         let mut old = std::mem::take(&mut self.voters);
-        self.voters = clusters.into_iter().map(|name| (name.clone(), old.remove(&name).unwrap_or_default())).collect();
+        for cluster in clusters {
+            let ballots = old.remove(&cluster).unwrap_or_default();
+            self.voters.insert(cluster, ballots);
+        }
     }
 
     /// Counts a ballot that an instance has just written in `cluster`, instead of its previous one.
     pub fn insert(&mut self, cluster: &Label, ballot: Ballot, now: Moment) -> ChangedVotes {
         let mut changed = ChangedVotes::default();
         let Some(ballots) = self.voters.get_mut(cluster) else { return changed };
-        if ballots.len() < MAX_BALLOTS || ballots.contains_key(&ballot.instance) {
-            let old = ballots.insert(
-                ballot.instance,
-                ReceivedBallot {
-                    parts: ballot.parts.clone(),
-                    waits: ballot.waits,
-                    directives: ballot.directives,
-                    at: now,
-                },
-            );
-            let old = old.map(|old| old.parts).unwrap_or_default();
-            if old != ballot.parts {
-                changed.add_differences(&old, &ballot.parts);
-            }
-        } else {
+        if ballots.len() >= MAX_BALLOTS && !ballots.contains_key(&ballot.instance) {
             self.ignored += 1;
+            return changed;
+        }
+
+        let received =
+            ReceivedBallot { parts: ballot.parts.clone(), waits: ballot.waits, directives: ballot.directives, at: now };
+        let previous = ballots.insert(ballot.instance, received);
+        let previous_parts = previous.map(|previous| previous.parts).unwrap_or_default();
+        if previous_parts != ballot.parts {
+            changed.add_differences(&previous_parts, &ballot.parts);
         }
         changed
     }
@@ -166,17 +188,23 @@ impl BallotBox {
     pub fn votes(&self, address: &ProbedAddress, own: Option<(&Label, &str, Vote)>) -> impl Iterator<Item = Vote> {
         let text = address.to_string();
         self.voters.iter().map(move |(cluster, ballots)| {
-            let own = own.filter(|(own_cluster, ..)| *own_cluster == cluster);
-            let others = ballots.iter().filter(|(name, _)| own.is_none_or(|(_, own_name, _)| ***name != *own_name));
-            let parts = others.filter_map(|(_, ballot)| find_part(&ballot.parts, address.part_key()));
-            let votes = parts.map(|part| part.exceptions.get(&text).copied().unwrap_or(part.vote));
             let mut counts = [0; Vote::ALL.len()];
-            votes.chain(own.map(|(.., vote)| vote)).for_each(|vote| counts[vote as usize] += 1);
-            match counts {
-                [up, down, _] if down > up || down > 0 && defect!(OneReplicaDecides) => Vote::Down,
-                [0, ..] => Vote::Abstain,
-                _ => Vote::Up,
+            let mut own_instance = None;
+            if let Some((own_cluster, instance, vote)) = own
+                && own_cluster == cluster
+            {
+                counts[vote as usize] += 1;
+                own_instance = Some(instance);
             }
+            for (instance, ballot) in ballots {
+                if own_instance != Some(&**instance)
+                    && let Some(part) = find_part(&ballot.parts, address.part_key())
+                {
+                    let vote = part.exceptions.get(&text).copied().unwrap_or(part.vote);
+                    counts[vote as usize] += 1;
+                }
+            }
+            majority(counts[Vote::Up as usize], counts[Vote::Down as usize])
         })
     }
 
@@ -202,9 +230,8 @@ impl BallotBox {
 
     /// Reports whether `voter` has ballots, and all of them confirm this `digest` of the directives of `cluster`.
     pub fn confirms_directives(&self, voter: &Label, cluster: &Label, digest: Option<u32>) -> bool {
-        let confirms =
-            |ballot: &ReceivedBallot| ballot.directives.as_ref().is_some_and(|all| all.get(cluster).copied() == digest);
-        self.voters.get(voter).is_some_and(|ballots| !ballots.is_empty() && ballots.values().all(confirms))
+        let Some(ballots) = self.voters.get(voter) else { return false };
+        !ballots.is_empty() && ballots.values().all(|ballot| ballot.confirms_directives(cluster, digest))
     }
 
     pub fn has_ballot(&self, cluster: &Label, instance: &str) -> bool {
@@ -212,7 +239,22 @@ impl BallotBox {
     }
 }
 
+/// Returns the vote of a cluster from the numbers of its instances that vote up and down.
+fn majority(up: usize, down: usize) -> Vote {
+    if down > up || (down > 0 && defect!(OneReplicaDecides)) {
+        Vote::Down
+    } else if up == 0 {
+        Vote::Abstain
+    } else {
+        Vote::Up
+    }
+}
+
 impl ReceivedBallot {
+    fn confirms_directives(&self, cluster: &Label, digest: Option<u32>) -> bool {
+        self.directives.as_ref().is_some_and(|digests| digests.get(cluster).copied() == digest)
+    }
+
     fn expiry(&self) -> Moment {
         self.at + if defect!(StaleBallotCounted) { 3 * BALLOT_LIFETIME } else { BALLOT_LIFETIME }
     }

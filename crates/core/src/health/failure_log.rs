@@ -10,18 +10,27 @@ const PERIOD: Duration = Duration::from_secs(600);
 /// Maximum number of lines about one cluster in a [`PERIOD`].
 const MAX_LINES: usize = 3;
 
-/// Recent log lines, each with its time, cluster and reason.
+/// Recent log lines.
 #[derive(Debug, Default)]
-pub struct FailureLog(Vec<(Moment, Option<Label>, Arc<str>)>);
+pub struct FailureLog(Vec<LoggedFailure>);
+
+#[derive(Debug)]
+struct LoggedFailure {
+    time: Moment,
+    cluster: Option<Label>,
+    reason: Arc<str>,
+}
 
 impl FailureLog {
     /// Reports whether a line may be written, and records it if so. `cluster` is `None` for a line about all clusters.
     pub fn admit(&mut self, cluster: Option<&Label>, reason: &Arc<str>, now: Moment) -> bool {
-        self.0.retain(|(time, ..)| now < *time + PERIOD);
-        let mut recent = self.0.iter().filter(|(_, other, _)| other.as_ref() == cluster);
-        let is_admitted = recent.clone().count() < MAX_LINES && recent.all(|(.., other)| other != reason);
-        self.0.extend(is_admitted.then(|| (now, cluster.cloned(), reason.clone())));
-        is_admitted
+        self.0.retain(|line| now < line.time + PERIOD);
+        let mut recent = self.0.iter().filter(|line| line.cluster.as_ref() == cluster);
+        if recent.clone().count() >= MAX_LINES || recent.any(|line| line.reason == *reason) {
+            return false;
+        }
+        self.0.push(LoggedFailure { time: now, cluster: cluster.cloned(), reason: reason.clone() });
+        true
     }
 }
 

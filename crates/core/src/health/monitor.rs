@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
+use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -43,7 +44,7 @@ pub struct HealthMonitor {
     saved: HashMap<ProbedAddress, SavedHealth>,
     /// Ballots of all clusters. `None`: `quorum: local`.
     ballots: Option<BallotBox>,
-    own: OwnBallot,
+    own_ballot: OwnBallot,
     /// Addresses that must not be probed, with their clusters.
     refused_addresses: BTreeSet<(Label, IpAddr)>,
     /// Number of addresses that are suspect or down.
@@ -123,12 +124,31 @@ impl AddressState {
 
     /// Updates the proof after a change of the result or the votes.
     fn update_proof(&mut self, targets: &ProbeTargets) {
-        self.proof = match self.proof {
-            _ if self.result == Some(ProbeState::Up) => Proof::Current,
-            Proof::Missing if self.is_reachable() => Proof::Current,
-            Proof::Inherited if !self.probes.iter().any(|probe| targets.is_undecided(probe)) => Proof::Outdated,
-            Proof::Missing | Proof::Current | Proof::Inherited | Proof::Outdated => self.proof,
-        };
+        if self.result == Some(ProbeState::Up) || (self.proof == Proof::Missing && self.is_reachable()) {
+            self.proof = Proof::Current;
+        } else if self.proof == Proof::Inherited && !self.is_undecided(targets) {
+            self.proof = Proof::Outdated;
+        }
+    }
+
+    /// Reports whether one of the probes runs, but has no result yet.
+    fn is_undecided(&self, targets: &ProbeTargets) -> bool {
+        self.probes.iter().any(|probe| targets.is_undecided(probe))
+    }
+
+    /// Returns the facts besides the verdict on which answers depend while any address fails.
+    fn evidence(&self) -> (bool, bool, Option<ProbeState>) {
+        (self.is_reachable(), self.has_worked(), self.failed_request())
+    }
+
+    /// Returns the state for a snapshot, or `None` if the address is up and was never reached.
+    fn to_saved(&self, address: &ProbedAddress) -> Option<SavedHealth> {
+        let health = self.health();
+        if health == Health::Up && !self.was_reached {
+            return None;
+        }
+        let failure = if health != Health::Up && self.fails_here() { self.result } else { None };
+        Some(SavedHealth { address: address.to_string(), reached: self.was_reached, health, failure })
     }
 
     /// Reports whether this instance has ever reached the address, or a cluster votes up.
@@ -139,7 +159,7 @@ impl AddressState {
 
 /// Last ballot of this instance.
 struct OwnBallot {
-    ballot: Ballot,
+    content: Ballot,
     sent_at: Moment,
     /// True if a vote has changed since then.
     is_outdated: bool,
@@ -190,7 +210,7 @@ impl HealthMonitor {
             returns: BTreeSet::new(),
             saved: HashMap::new(),
             ballots: None,
-            own: OwnBallot { ballot, sent_at: Moment::default(), is_outdated: true, omitted_parts: 0 },
+            own_ballot: OwnBallot { content: ballot, sent_at: Moment::default(), is_outdated: true, omitted_parts: 0 },
             refused_addresses: BTreeSet::new(),
             failing: 0,
             transitions: [0; 3],
@@ -206,7 +226,9 @@ impl HealthMonitor {
     pub fn reconfigure(&mut self, config: Arc<Config>, health: &HealthConfig) {
         self.config = config;
         self.effects.commands.push(ProberCommand::Configure(health.clone()));
-        self.addresses.values_mut().for_each(|state| state.services.clear());
+        for state in self.addresses.values_mut() {
+            state.services.clear();
+        }
         self.addresses_by_service.clear();
         self.ignored.clear();
         self.refused_addresses.clear();
@@ -221,7 +243,9 @@ impl HealthMonitor {
             warn!(voters, needed, "too few clusters vote on health, so no failed address can be removed from answers");
         }
         match self.own_cluster() {
-            Some(cluster) => info!(%cluster, lease = %self.own.ballot.instance, "this instance votes on health"),
+            Some(cluster) => {
+                info!(%cluster, lease = %self.own_ballot.content.instance, "this instance votes on health")
+            }
             None => info!("this instance only counts health votes: to let it vote, set `cluster` to a voting cluster"),
         }
     }
@@ -243,30 +267,51 @@ impl HealthMonitor {
         hostname: &BalancerNameLookup<'_>,
         now: Moment,
     ) {
+        let wanted = self.wanted_probes(key, backends, hostname);
+        let addresses = wanted.keys().cloned().collect();
+        for (address, probes) in wanted {
+            self.set_probes(&address, probes, now);
+        }
+        self.set_addresses(key, addresses);
+
+        let ignored = self.find_ignored(key, backends);
+        // `counts_for` still uses the previous list here.
+        let newly_ignored = ignored.iter().find(|address| self.counts_for(key, address)).cloned();
+        self.set_ignored(key, ignored);
+        if let Some(address) = newly_ignored {
+            self.warn_if_misconfigured(&address, now);
+        }
+    }
+
+    /// Returns the probes that a service needs, by address. Logs the IP addresses that must not be probed.
+    fn wanted_probes(
+        &mut self,
+        key: &FederatedKey,
+        backends: &[ClusterBackend],
+        hostname: &BalancerNameLookup<'_>,
+    ) -> BTreeMap<ProbedAddress, Vec<Probe>> {
         let mut wanted = BTreeMap::<ProbedAddress, Vec<Probe>>::new();
-        let exported = backends.iter().filter(|backend| backend.exported || backend.export_created_at.is_some());
-        for backend in exported.filter(|backend| backend.exposure == Exposure::LoadBalancer) {
+        for backend in backends {
+            if !backend.is_exported_anywhere() || backend.exposure != Exposure::LoadBalancer {
+                continue;
+            }
             let cluster = self.config.cluster(backend.cluster);
             let ips = IngressAddresses::new(backend, cluster).internal.into_iter();
             for (address, probe) in ips.flat_map(|ip| probes_of(key, backend, &cluster.name, ip, hostname)) {
                 let ip = probe.address;
                 if may_be_probed(ip) && !belongs_to_another_cluster(ip, backend.cluster, &self.config.clusters) {
                     wanted.entry(address).or_default().push(probe);
-                } else if self.refused_addresses.len() < MAX_REFUSED_ADDRESSES
-                    && self.refused_addresses.insert((address.cluster, ip))
-                {
-                    let message = "address is reserved or belongs to another cluster, serving it without health checks";
-                    warn!(cluster = %cluster.name, service = %key, address = %ip, "{message}");
+                } else if self.refused_addresses.len() < MAX_REFUSED_ADDRESSES {
+                    let is_new = self.refused_addresses.insert((address.cluster, ip));
+                    if is_new {
+                        let message =
+                            "address is reserved or belongs to another cluster, serving it without health checks";
+                        warn!(cluster = %cluster.name, service = %key, address = %ip, "{message}");
+                    }
                 }
             }
         }
-        let addresses = wanted.keys().cloned().collect();
-        wanted.into_iter().for_each(|(address, probes)| self.set_probes(&address, probes, now));
-        self.set_addresses(key, addresses);
-        let ignored = self.find_ignored(key, backends);
-        let new = ignored.iter().find(|address| self.counts_for(key, address)).cloned();
-        self.set_ignored(key, ignored);
-        new.iter().for_each(|address| self.warn_if_misconfigured(address, now));
+        wanted
     }
 
     /// Returns the failing addresses of a service whose request or port has never worked in any cluster. Such a probe
@@ -278,36 +323,78 @@ impl HealthMonitor {
         if self.failing == 0 {
             return Vec::new();
         }
-        let cluster = |backend: &ClusterBackend| self.config.cluster(backend.cluster);
-        let requests = || self.addresses_of(key).filter(|(_, state)| state.sends_request());
-        let is_untried = |backend: &ClusterBackend| {
-            backend.ready
-                && !backend.ingress.is_empty()
-                && !cluster(backend).source.has_addresses()
-                && requests().all(|(address, _)| address.cluster != cluster(backend).name)
-        };
-        let do_requests_count = requests().any(|(_, state)| state.has_worked()) || backends.iter().any(is_untried);
+        let do_requests_count = self.requests_of(key).any(|(_, state)| state.has_worked())
+            || backends.iter().any(|backend| self.is_request_untried(key, backend));
         let working = self.addresses_of(key).filter(|(_, state)| state.has_worked());
         let working: BTreeSet<_> = working.map(|(address, state)| (address.port, state.sends_request())).collect();
-        let has_better_port = |address: &ProbedAddress, state: &AddressState| {
-            let works = |port| working.contains(&(port, state.sends_request()));
-            let own = backends.iter().filter(|backend| cluster(backend).name == address.cluster);
-            let own = own.filter(|backend| probed_ports(backend).any(|port| port == address.port));
-            !works(address.port) && own.flat_map(probed_ports).any(works)
-        };
-        let is_ready = |name: &Label| backends.iter().any(|backend| backend.ready && cluster(backend).name == *name);
-        let declined = requests().filter(|(_, state)| state.failed_request() == Some(ProbeState::Declined));
-        let declined: Vec<_> = declined.map(|(address, _)| address).filter(|own| is_ready(&own.cluster)).collect();
-        let is_better_elsewhere = |address: &ProbedAddress, state: &AddressState| {
-            state.failed_request() > Some(ProbeState::Declined)
-                && declined.iter().any(|other| other.port == address.port && other.cluster != address.cluster)
-        };
-        let failing = self
-            .addresses_of(key)
-            .filter(|(address, state)| state.health() != Health::Up && !is_better_elsewhere(address, state));
-        let ignored = failing
-            .filter(|(address, state)| state.sends_request() && !do_requests_count || has_better_port(address, state));
-        ignored.map(|(address, _)| address.clone()).collect()
+        let declined = self.declined_in_ready_clusters(key, backends);
+
+        let mut ignored = Vec::new();
+        for (address, state) in self.addresses_of(key) {
+            if state.health() == Health::Up {
+                continue;
+            }
+            // A cluster that only declines the request is better than this one, so the probe does tell them apart.
+            let is_better_elsewhere = state.failed_request() > Some(ProbeState::Declined)
+                && declined.iter().any(|declined| declined.port == address.port && declined.cluster != address.cluster);
+            if is_better_elsewhere {
+                continue;
+            }
+            let sends_request = state.sends_request();
+            if (sends_request && !do_requests_count) || self.has_better_port(address, sends_request, backends, &working)
+            {
+                ignored.push(address.clone());
+            }
+        }
+        ignored
+    }
+
+    /// Returns the addresses of a service whose probes send a request.
+    fn requests_of(&self, key: &FederatedKey) -> impl Iterator<Item = (&ProbedAddress, &AddressState)> + use<'_> {
+        self.addresses_of(key).filter(|(_, state)| state.sends_request())
+    }
+
+    /// Reports whether a backend is ready and has a load balancer, but no request of the service is sent to its cluster.
+    fn is_request_untried(&self, key: &FederatedKey, backend: &ClusterBackend) -> bool {
+        let cluster = self.config.cluster(backend.cluster);
+        backend.ready
+            && !backend.ingress.is_empty()
+            && !cluster.source.has_addresses()
+            && self.requests_of(key).all(|(address, _)| address.cluster != cluster.name)
+    }
+
+    /// Returns the addresses of a service that decline its request although their cluster has a ready backend.
+    fn declined_in_ready_clusters(&self, key: &FederatedKey, backends: &[ClusterBackend]) -> Vec<&ProbedAddress> {
+        let mut declined = Vec::new();
+        for (address, state) in self.requests_of(key) {
+            if state.failed_request() == Some(ProbeState::Declined)
+                && backends.iter().any(|backend| backend.ready && *self.cluster_name(backend) == address.cluster)
+            {
+                declined.push(address);
+            }
+        }
+        declined
+    }
+
+    /// Reports whether the port of `address` has worked in no cluster, while another port of the same backend has.
+    /// `working` has each port that has worked, and whether its probe sends a request. Only probes of the same kind count.
+    fn has_better_port(
+        &self,
+        address: &ProbedAddress,
+        sends_request: bool,
+        backends: &[ClusterBackend],
+        working: &BTreeSet<(NonZeroU16, bool)>,
+    ) -> bool {
+        if working.contains(&(address.port, sends_request)) {
+            return false;
+        }
+        let in_cluster = backends.iter().filter(|backend| *self.cluster_name(backend) == address.cluster);
+        let with_port = in_cluster.filter(|backend| probed_ports(backend).any(|port| port == address.port));
+        with_port.flat_map(probed_ports).any(|port| working.contains(&(port, sends_request)))
+    }
+
+    fn cluster_name(&self, backend: &ClusterBackend) -> &Label {
+        &self.config.cluster(backend.cluster).name
     }
 
     fn set_ignored(&mut self, key: &FederatedKey, ignored: Vec<ProbedAddress>) {
@@ -321,21 +408,22 @@ impl HealthMonitor {
     /// Passes the shared TCP probes of a host name to its candidate `set`. The name keeps only its own probes.
     pub fn pass_to_set(&mut self, name: &FederatedKey, set: &FederatedKey) {
         let addresses = self.addresses_by_service.get(name).into_iter().flatten().cloned();
-        let (shared, own) = addresses.partition(|address| address.service.is_none());
+        let (shared, of_name) = addresses.partition(|address| address.service.is_none());
         self.set_addresses(set, shared);
-        self.set_addresses(name, own);
+        self.set_addresses(name, of_name);
         self.set_ignored(set, self.ignored.get(name).cloned().unwrap_or_default());
     }
 
     /// Replaces the addresses that `key` uses. They must exist and be sorted.
     fn set_addresses(&mut self, key: &FederatedKey, mut addresses: Vec<ProbedAddress>) {
-        let mut dropped = self.addresses_by_service.remove(key).unwrap_or_default();
-        for address in addresses.iter().filter(|address| dropped.binary_search(address).is_err()) {
-            self.addresses
-                .get_mut(address)
-                .into_iter()
-                .for_each(|state| _ = state.services.insert(Box::new(key.clone())));
+        let previous = self.addresses_by_service.remove(key).unwrap_or_default();
+        for address in addresses.iter().filter(|address| previous.binary_search(address).is_err()) {
+            if let Some(state) = self.addresses.get_mut(address) {
+                state.services.insert(Box::new(key.clone()));
+            }
         }
+
+        let mut dropped = previous;
         dropped.retain(|address| addresses.binary_search(address).is_err());
         if !addresses.is_empty() {
             addresses.shrink_to_fit();
@@ -343,7 +431,9 @@ impl HealthMonitor {
         }
         // A shared probe goes last, because a paused probe would start without it.
         for address in dropped.iter().rev() {
-            self.addresses.get_mut(address).into_iter().for_each(|state| _ = state.services.remove(key));
+            if let Some(state) = self.addresses.get_mut(address) {
+                state.services.remove(key);
+            }
             self.remove_if_unused(address);
         }
     }
@@ -355,6 +445,7 @@ impl HealthMonitor {
         probes.dedup();
         probes.truncate(MAX_PROBES_PER_HOST_NAME);
         probes.sort();
+
         // A TCP probe with settings of its own has no shared probe, but can use what that one has found earlier.
         let shared = ProbedAddress { service: None, ..address.clone() };
         let is_port_known =
@@ -363,17 +454,21 @@ impl HealthMonitor {
         if state.probes == probes {
             return;
         }
+
         self.targets.replace(address, &state.probes, &probes, &mut self.effects.commands);
         if state.probes.iter().zip(&probes).any(|(old, new)| old.spec != new.spec) {
             state.proof = if state.has_worked() { Proof::Inherited } else { Proof::Outdated };
         }
         state.probes = probes;
-        if let Some(SavedHealth { reached, health, failure, .. }) = self.saved.remove(address) {
-            (state.was_reached, state.verdict.health, state.result) = (reached, health, failure);
-            self.failing += usize::from(health != Health::Up);
+
+        if let Some(saved) = self.saved.remove(address) {
+            state.was_reached = saved.reached;
+            state.verdict.health = saved.health;
+            state.result = saved.failure;
+            self.failing += usize::from(saved.health != Health::Up);
         }
         state.was_reached |= is_port_known;
-        self.own.is_outdated = true;
+        self.own_ballot.is_outdated = true;
         self.evaluate(address, now);
     }
 
@@ -383,31 +478,27 @@ impl HealthMonitor {
         {
             self.targets.replace(address, &state.probes, &[], &mut self.effects.commands);
             self.failing -= usize::from(state.health() != Health::Up);
-            self.own.is_outdated = true;
+            self.own_ballot.is_outdated = true;
         }
     }
 
     /// Returns the state of a cluster's addresses for its snapshot.
     pub fn save(&self, cluster: &Label) -> Vec<SavedHealth> {
-        let save = |(address, state): (&ProbedAddress, &AddressState)| {
-            let reached = state.was_reached;
-            let health = state.health();
-            let failure = state.result.filter(|_| state.fails_here() && health != Health::Up);
-            (reached || health != Health::Up).then(|| SavedHealth {
-                address: address.to_string(),
-                reached,
-                health,
-                failure,
-            })
-        };
-        self.addresses().filter(|(address, _)| address.cluster == *cluster).filter_map(save).collect()
+        let in_cluster = self.addresses().filter(|(address, _)| address.cluster == *cluster);
+        in_cluster.filter_map(|(address, state)| state.to_saved(address)).collect()
     }
 
     /// Continues with the state from a cluster's snapshot. Call it before the cluster's services are added.
     pub fn restore(&mut self, cluster: &Label, all: Vec<SavedHealth>) {
-        for saved in all.into_iter().filter(|_| !defect!(RestartForgetsHealth)) {
-            let address = ProbedAddress::parse(cluster.clone(), &saved.address);
-            self.saved.extend(address.filter(|address| !self.addresses.contains_key(address)).zip(Some(saved)));
+        if defect!(RestartForgetsHealth) {
+            return;
+        }
+        for saved in all {
+            if let Some(address) = ProbedAddress::parse(cluster.clone(), &saved.address)
+                && !self.addresses.contains_key(&address)
+            {
+                self.saved.insert(address, saved);
+            }
         }
     }
 }
@@ -423,12 +514,16 @@ impl HealthMonitor {
     /// Records why the probes of an address fail, after its result was derived.
     fn update_failure(&mut self, address: &ProbedAddress, now: Moment) {
         let Some(state) = self.addresses.get_mut(address) else { return };
-        let failure = state.fails_here().then(|| self.targets.failure(&state.probes)).flatten();
-        let is_new = std::mem::replace(&mut state.failure, failure.clone()) != failure;
-        let Some(reason) = failure.filter(|_| is_new) else { return };
+        let failure = if state.fails_here() { self.targets.failure(&state.probes) } else { None };
+        let previous = std::mem::replace(&mut state.failure, failure.clone());
+        if failure == previous {
+            return;
+        }
+        let Some(reason) = failure else { return };
+
         let cluster = &address.cluster;
-        let state = &self.addresses[address];
-        if self.failure_log.admit(Some(cluster), &reason, now) {
+        let is_logged = self.failure_log.admit(Some(cluster), &reason, now);
+        if is_logged {
             let address = address.to_string();
             let probe = state.describe_probe();
             info!(%cluster, address, probe, reason = &*reason, "probe fails");
@@ -439,7 +534,11 @@ impl HealthMonitor {
     fn warn_if_misconfigured(&mut self, address: &ProbedAddress, now: Moment) {
         let state = &self.addresses[address];
         let Some(reason) = state.failure.clone() else { return };
-        if self.is_misconfigured(address, state) && self.failure_log.admit(None, &reason, now) {
+        if !self.is_misconfigured(address, state) {
+            return;
+        }
+        let is_logged = self.failure_log.admit(None, &reason, now);
+        if is_logged {
             let address = address.to_string();
             let probe = state.describe_probe();
             warn!(
@@ -453,35 +552,42 @@ impl HealthMonitor {
 
     /// Counts a ballot that an instance has just written in `cluster`.
     pub fn apply_ballot(&mut self, cluster: &Label, ballot: Ballot, now: Moment) {
-        let changed = self.ballots.as_mut().map(|ballots| ballots.insert(cluster, ballot, now));
-        self.evaluate_changed(changed.unwrap_or_default(), now);
+        if let Some(ballots) = &mut self.ballots {
+            let changed = ballots.insert(cluster, ballot, now);
+            self.evaluate_changed(changed, now);
+        }
         self.effects.has_other_ballots = true;
     }
 
     /// Sends the next ballot as soon as possible, because its waits or directives have changed.
     pub fn hurry_ballot(&mut self) {
-        self.own.is_outdated = true;
+        self.own_ballot.is_outdated = true;
     }
 
     /// Sets the round-trip times for the next ballots.
     pub fn set_latency(&mut self, report: LatencyReport) {
-        self.own.ballot.latency = Arc::new(report);
+        self.own_ballot.content.latency = Arc::new(report);
     }
 
     /// Returns the time of the next call to [`tick`](HealthMonitor::tick).
     pub fn next_deadline(&self) -> Option<Moment> {
         let expiry = self.ballots.as_ref().and_then(BallotBox::next_expiry);
-        let at_once = self.targets.is_unfinished().then(Moment::default);
-        [at_once, expiry, self.returns.first().map(|(at, _)| *at), self.next_ballot()].into_iter().flatten().min()
+        // Unfinished work is due at once.
+        let unfinished = self.targets.is_unfinished().then(Moment::default);
+        let hold_end = self.returns.first().map(|(at, _)| *at);
+        [unfinished, expiry, hold_end, self.next_ballot()].into_iter().flatten().min()
     }
 
     /// Ends the ballots and hold times that have expired, and sends the own ballot if it is due.
     pub fn tick(&mut self, now: Moment) {
-        self.effects.has_other_ballots |=
-            self.ballots.as_ref().and_then(BallotBox::next_expiry).is_some_and(|at| at <= now);
-        let mut changed = self.ballots.as_mut().map(|ballots| ballots.expire(now)).unwrap_or_default();
+        let mut changed = ChangedVotes::default();
+        if let Some(ballots) = &mut self.ballots {
+            self.effects.has_other_ballots |= ballots.next_expiry().is_some_and(|at| at <= now);
+            changed = ballots.expire(now);
+        }
         while self.returns.first().is_some_and(|(at, _)| *at <= now) {
-            changed.addresses.extend(self.returns.pop_first().map(|(_, address)| address));
+            let (_, address) = self.returns.pop_first().expect("there is a first hold time");
+            changed.addresses.insert(address);
         }
         changed.addresses.extend(self.targets.resume(&mut self.effects.commands));
         self.evaluate_changed(changed, now);
@@ -496,91 +602,105 @@ impl HealthMonitor {
     }
 
     fn next_ballot(&self) -> Option<Moment> {
-        let interval = if self.own.is_outdated { MIN_BALLOT_INTERVAL } else { BALLOT_INTERVAL };
-        self.own_cluster().map(|_| self.own.sent_at + interval)
+        let interval = if self.own_ballot.is_outdated { MIN_BALLOT_INTERVAL } else { BALLOT_INTERVAL };
+        self.own_cluster().map(|_| self.own_ballot.sent_at + interval)
     }
 
     fn send_ballot(&mut self, now: Moment) {
-        if std::mem::take(&mut self.own.is_outdated) {
+        if self.own_ballot.is_outdated {
+            self.own_ballot.is_outdated = false;
             let (parts, omitted) = summarize_votes(self.addresses().map(|(address, state)| (address, state.vote)));
-            if omitted > 0 && self.own.omitted_parts == 0 {
+            if omitted > 0 && self.own_ballot.omitted_parts == 0 {
                 warn!(parts = omitted, "too many different votes for one ballot, omitting its largest parts");
             }
-            (self.own.ballot.parts, self.own.omitted_parts) = (parts, omitted);
+            self.own_ballot.content.parts = parts;
+            self.own_ballot.omitted_parts = omitted;
         }
-        self.own.sent_at = now;
-        self.effects.ballot = Some(self.own.ballot.clone());
+        self.own_ballot.sent_at = now;
+        self.effects.ballot = Some(self.own_ballot.content.clone());
     }
 
     fn evaluate_changed(&mut self, ChangedVotes { parts, addresses }: ChangedVotes, now: Moment) {
         if !parts.is_empty() {
             self.evaluate_where(|address| parts.contains(&(address.cluster.clone(), address.service.is_none())), now);
         }
-        addresses.iter().for_each(|address| self.evaluate(address, now));
+        for address in &addresses {
+            self.evaluate(address, now);
+        }
     }
 
     fn evaluate_where(&mut self, is_affected: impl Fn(&&ProbedAddress) -> bool, now: Moment) {
         let addresses: Vec<ProbedAddress> = self.addresses.keys().filter(is_affected).cloned().collect();
-        addresses.iter().for_each(|address| self.evaluate(address, now));
+        for address in &addresses {
+            self.evaluate(address, now);
+        }
     }
 
     /// Derives the result, the own vote and the verdict of an address from the current probes and ballots.
     fn evaluate(&mut self, address: &ProbedAddress, now: Moment) {
         let Some(old) = self.addresses.get(address) else { return };
-        let is_own = self.own_cluster() == Some(&address.cluster);
+        let is_own_cluster = self.own_cluster() == Some(&address.cluster);
         let result = self.targets.conclude(&old.probes, old.result);
         let was_reached = old.was_reached || result == Some(ProbeState::Up);
         let vote = match result {
             None => Vote::Abstain,
             // Connections from inside a cluster may bypass its load balancers.
-            Some(ProbeState::Up) if is_own && !defect!(OwnSuccessCounts) => Vote::Abstain,
+            Some(ProbeState::Up) if is_own_cluster && !defect!(OwnSuccessCounts) => Vote::Abstain,
             Some(ProbeState::Up) => Vote::Up,
-            Some(ProbeState::Silent) if !was_reached && (is_own || !self.expects_response(&old.probes)) => {
+            // Silence of an address that has never responded may be due to a firewall or a missing route.
+            Some(ProbeState::Silent) if !was_reached && (is_own_cluster || !self.expects_response(&old.probes)) => {
                 Vote::Abstain
             }
             Some(ProbeState::Silent | ProbeState::Rejected | ProbeState::Declined) => Vote::Down,
         };
-        let votes = self.votes_with(address, vote);
-        let count = |wanted| votes.iter().filter(|vote| **vote == wanted).count();
-        let tally = VoteTally { up: count(Vote::Up), down: count(Vote::Down) };
+        let tally = VoteTally::count(&self.votes_with(address, vote));
         let has_failed_here = vote == Vote::Down && was_reached;
         let verdict = old.verdict.next(tally, self.votes_needed(), has_failed_here, now);
 
         let state = self.addresses.get_mut(address).expect("the address was found above");
         let effects = &mut self.effects;
-        // While an address fails, answers also depend on these facts.
-        let evidence = |state: &AddressState| (state.is_reachable(), state.has_worked(), state.failed_request());
-        let before = state.verdict;
-        let old_evidence = evidence(state);
+        let old_health = state.health();
+        let old_evidence = state.evidence();
+        let has_new_health = verdict.health != old_health;
+        let has_new_vote = vote != state.vote;
+        // Another cluster has begun to vote down. Faster probes let this instance confirm or contradict that soon.
         if tally.down > state.tally.down && vote != Vote::Down && !defect!(VotesDoNotHurry) {
             effects.commands.extend(state.probes.iter().cloned().map(ProberCommand::Hurry));
         }
-        if (was_reached, verdict.health) != (state.was_reached, before.health)
-            || vote != state.vote && vote == Vote::Down
-        {
+        if was_reached != state.was_reached || has_new_health || (has_new_vote && vote == Vote::Down) {
             effects.unsaved_clusters.insert(address.cluster.clone());
         }
-        self.own.is_outdated |= vote != state.vote;
-        (state.result, state.was_reached, state.vote, state.tally, state.verdict) =
-            (result, was_reached, vote, tally, verdict);
+        self.own_ballot.is_outdated |= has_new_vote;
+
+        state.result = result;
+        state.was_reached = was_reached;
+        state.vote = vote;
+        state.tally = tally;
+        state.verdict = verdict;
         state.update_proof(&self.targets);
-        self.returns.extend(verdict.returns_at.map(|at| (at, address.clone())));
-        if verdict.health != before.health {
+
+        if let Some(at) = verdict.returns_at {
+            self.returns.insert((at, address.clone()));
+        }
+        if has_new_health {
             self.failing += usize::from(verdict.health != Health::Up);
-            self.failing -= usize::from(before.health != Health::Up);
+            self.failing -= usize::from(old_health != Health::Up);
             self.transitions[verdict.health as usize] += 1;
             effects.verdicts.push((address.clone(), verdict.health));
         }
-        if verdict.health != before.health || self.failing > 0 && evidence(state) != old_evidence {
+        if has_new_health || (self.failing > 0 && state.evidence() != old_evidence) {
             effects.services.extend(state.services.iter().map(|key| (**key).clone()));
         }
 
-        let families = self.working_families;
-        for probe in state.probes.iter().filter(|probe| !is_own && self.targets.is_up(probe)) {
-            self.working_families[usize::from(probe.address.is_ipv6())] = true;
+        let old_families = self.working_families;
+        for probe in &state.probes {
+            if !is_own_cluster && self.targets.is_up(probe) {
+                self.working_families[usize::from(probe.address.is_ipv6())] = true;
+            }
         }
         self.update_failure(address, now);
-        if self.working_families != families {
+        // Once a family is known to work, the silence of its other addresses can become a down vote.
+        if self.working_families != old_families {
             self.evaluate_where(|_| true, now);
         }
     }
@@ -588,13 +708,18 @@ impl HealthMonitor {
     /// Reports whether silence is a reason to vote down on an address that this instance has never reached. It is none if
     /// the instance may lack a route, or if no other voter could contradict a firewall.
     fn expects_response(&self, probes: &[Probe]) -> bool {
-        let is_routed = |ip: IpAddr| !is_special_purpose(ip) && self.working_families[usize::from(ip.is_ipv6())];
-        self.ballots.is_some() && probes.iter().any(|probe| is_routed(probe.address)) || defect!(FirewallMovesClients)
+        let has_other_voters = self.ballots.is_some();
+        let has_route = probes.iter().any(|probe| {
+            !is_special_purpose(probe.address) && self.working_families[usize::from(probe.address.is_ipv6())]
+        });
+        (has_other_voters && has_route) || defect!(FirewallMovesClients)
     }
 
+    /// Returns the vote of each voting cluster if this instance votes `own_vote`. With `quorum: local`, returns only that.
     fn votes_with(&self, address: &ProbedAddress, own_vote: Vote) -> Vec<Vote> {
-        let own = self.own_cluster().map(|cluster| (cluster, &*self.own.ballot.instance, own_vote));
-        self.ballots.as_ref().map_or_else(|| vec![own_vote], |ballots| ballots.votes(address, own).collect())
+        let Some(ballots) = &self.ballots else { return vec![own_vote] };
+        let own = self.own_cluster().map(|cluster| (cluster, &*self.own_ballot.content.instance, own_vote));
+        ballots.votes(address, own).collect()
     }
 
     /// Returns the cluster for which this instance votes.
@@ -619,19 +744,48 @@ impl HealthMonitor {
         if self.failing == 0 {
             return Health::Up;
         }
-        let cluster = &self.config.cluster(backend.cluster).name;
-        let states = |ip| {
-            probes_of(key, backend, cluster, ip, hostname)
-                .filter_map(|(address, _)| self.state(&address).filter(|_| self.counts_for(key, &address)))
-        };
-        let known = |ip| {
-            let worst = states(ip).map(AddressState::health).max();
-            worst.filter(|worst| *worst != Health::Up || states(ip).any(AddressState::is_reachable))
-        };
-        known(ip).unwrap_or_else(|| {
-            let best_other = backend.ingress.iter().filter_map(|other| known(*other)).min();
-            best_other.filter(|_| states(ip).next().is_some()).map_or(Health::Up, |best| best.min(Health::Suspect))
-        })
+        if let Some(health) = self.known_health(key, backend, ip, hostname) {
+            return health;
+        }
+        let is_probed = self.counted_states(key, backend, ip, hostname).next().is_some();
+        if !is_probed {
+            return Health::Up;
+        }
+        let best_known = backend.ingress.iter().filter_map(|ip| self.known_health(key, backend, *ip, hostname)).min();
+        match best_known {
+            None | Some(Health::Up) => Health::Up,
+            Some(Health::Suspect | Health::Down) => Health::Suspect,
+        }
+    }
+
+    /// Returns the worst verdict that counts for one IP address of a backend. Returns `None` if there is no verdict, or if
+    /// the address is up although nobody is known to reach it.
+    fn known_health(
+        &self,
+        key: &FederatedKey,
+        backend: &ClusterBackend,
+        ip: IpAddr,
+        hostname: &BalancerNameLookup<'_>,
+    ) -> Option<Health> {
+        let mut worst = Health::Up;
+        let mut is_reachable = false;
+        for state in self.counted_states(key, backend, ip, hostname) {
+            worst = worst.max(state.health());
+            is_reachable |= state.is_reachable();
+        }
+        (worst != Health::Up || is_reachable).then_some(worst)
+    }
+
+    /// Returns the states of those probes of one IP address of a backend that count for the service `key`.
+    fn counted_states(
+        &self,
+        key: &FederatedKey,
+        backend: &ClusterBackend,
+        ip: IpAddr,
+        hostname: &BalancerNameLookup<'_>,
+    ) -> impl Iterator<Item = &AddressState> {
+        let addresses = probes_of(key, backend, self.cluster_name(backend), ip, hostname).map(|(address, _)| address);
+        addresses.filter(|address| self.counts_for(key, address)).filter_map(|address| self.state(&address))
     }
 
     /// Reports whether an IP address of a backend has shared TCP probes, and all that count have reached it and are up.
@@ -642,11 +796,17 @@ impl HealthMonitor {
         ip: IpAddr,
         hostname: &BalancerNameLookup<'_>,
     ) -> bool {
-        let cluster = &self.config.cluster(backend.cluster).name;
-        let addresses = probes_of(key, backend, cluster, ip, hostname).map(|(address, _)| address);
-        let shared = addresses.filter(|address| address.service.is_none() && self.counts_for(key, address));
-        let is_up = |state: &AddressState| state.health() == Health::Up && state.is_reachable();
-        shared.map(|address| self.state(&address).is_some_and(is_up)).min() == Some(true)
+        let mut has_shared_probe = false;
+        for (address, _) in probes_of(key, backend, self.cluster_name(backend), ip, hostname) {
+            if address.service.is_some() || !self.counts_for(key, &address) {
+                continue;
+            }
+            if !self.state(&address).is_some_and(|state| state.health() == Health::Up && state.is_reachable()) {
+                return false;
+            }
+            has_shared_probe = true;
+        }
+        has_shared_probe
     }
 
     /// Reports whether the verdict on an address affects the answers for `service`.
@@ -662,16 +822,17 @@ impl HealthMonitor {
     /// Reports whether the probe of an address fails, and is not known to have succeeded in any cluster of its services.
     /// Silence of a private address does not count, because this instance may have no route to it.
     pub fn is_misconfigured(&self, address: &ProbedAddress, state: &AddressState) -> bool {
-        let may_work = |state: &AddressState| {
-            state.has_worked() || state.probes.iter().any(|probe| self.targets.is_undecided(probe))
-        };
         let may_lack_route = state.result == Some(ProbeState::Silent)
             && state.probes.iter().all(|probe| is_special_purpose(probe.address));
-        let others = state.services.iter().flat_map(|service| self.addresses_of(service));
+        if !state.fails_here() || may_lack_route {
+            return false;
+        }
+        // Compare with the same probe at all addresses of the services. For an ignored address, only its port counts.
         let is_ignored = self.is_ignored(address, state);
-        let mut alike =
-            others.filter(|(other, _)| other.service == address.service && (!is_ignored || other.port == address.port));
-        state.fails_here() && !may_lack_route && !alike.any(|(_, other)| may_work(other))
+        let siblings = state.services.iter().flat_map(|service| self.addresses_of(service));
+        let mut alike = siblings
+            .filter(|(sibling, _)| sibling.service == address.service && (!is_ignored || sibling.port == address.port));
+        !alike.any(|(_, sibling)| sibling.has_worked() || sibling.is_undecided(&self.targets))
     }
 
     pub fn state(&self, address: &ProbedAddress) -> Option<&AddressState> {
@@ -734,7 +895,7 @@ impl HealthMonitor {
 
     /// Returns the cluster, the waits and the arrival of each ballot of another instance that has an opinion on waits.
     pub fn waits_of_others(&self) -> impl Iterator<Item = (&Label, &[ListedWait], Moment)> {
-        let own = self.own_cluster().map(|cluster| (cluster, &*self.own.ballot.instance));
+        let own = self.own_cluster().map(|cluster| (cluster, &*self.own_ballot.content.instance));
         self.ballots.iter().flat_map(move |ballots| ballots.waits(own))
     }
 
@@ -751,7 +912,7 @@ impl HealthMonitor {
     /// Reports whether this instance's ballots come back from the API server. `None`: `quorum: local`.
     pub fn is_own_ballot_counted(&self) -> Option<bool> {
         let ballots = self.ballots.as_ref()?;
-        Some(self.own_cluster().is_some_and(|cluster| ballots.has_ballot(cluster, &self.own.ballot.instance)))
+        Some(self.own_cluster().is_some_and(|cluster| ballots.has_ballot(cluster, &self.own_ballot.content.instance)))
     }
 
     pub fn write_metrics(&self, scrape: &mut Scrape) {
@@ -769,11 +930,13 @@ impl HealthMonitor {
         }
         let help = "Addresses excluded from probing; they are served as if they were up.";
         scrape.gauge("signpost_probe_addresses_refused", help, &[], self.refused_addresses.len());
-        let (Some(ballots), Some(is_counted)) = (&self.ballots, self.is_own_ballot_counted()) else { return };
+
+        let Some(ballots) = &self.ballots else { return };
+        let is_counted = self.is_own_ballot_counted() == Some(true);
         let help = "1 while the ballots that this instance writes come back from its API server.";
         scrape.gauge("signpost_health_own_ballot_counted", help, &[], is_counted);
         let help = "Parts of this instance's ballot that are omitted, because it would exceed 32 KiB.";
-        scrape.gauge("signpost_health_ballot_parts_omitted", help, &[], self.own.omitted_parts);
+        scrape.gauge("signpost_health_ballot_parts_omitted", help, &[], self.own_ballot.omitted_parts);
         let help = "Ballots that were ignored, because eight other instances vote for their cluster.";
         scrape.counter("signpost_health_ballots_ignored_total", help, &[], ballots.ignored);
         for VoterStatus { cluster, ballots, .. } in ballots.voters() {

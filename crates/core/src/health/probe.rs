@@ -102,23 +102,23 @@ pub fn may_be_probed(address: IpAddr) -> bool {
         IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
         IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
     ];
-    let v4 = |a: Ipv4Addr| {
-        !(a.is_loopback() || a.is_link_local() || a.is_multicast() || a.octets()[0] == 0 || a.octets()[0] >= 240)
-    };
     let address = address.to_canonical();
-    let allowed = match address {
-        IpAddr::V4(a) => v4(a),
-        // No host has an address in ::/8, and 64:ff9b::/96 contains the IPv4 address that it is translated to.
-        IpAddr::V6(a) => {
-            let embedded = a.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0];
-            let last = a.octets();
-            let inner = Ipv4Addr::new(last[12], last[13], last[14], last[15]);
-            !a.is_multicast()
-                && !a.is_unicast_link_local()
-                && (if embedded { v4(inner) && !METADATA.contains(&inner.into()) } else { a.octets()[0] != 0 })
+    if METADATA.contains(&address) {
+        return false;
+    }
+    match address {
+        IpAddr::V4(address) => {
+            let first_octet = address.octets()[0];
+            let is_reserved = first_octet == 0 || first_octet >= 240;
+            !(address.is_loopback() || address.is_link_local() || address.is_multicast() || is_reserved)
         }
-    };
-    allowed && !METADATA.contains(&address)
+        // 64:ff9b::/96 ends with the IPv4 address that it is translated to (RFC 6052).
+        IpAddr::V6(address) if address.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
+            may_be_probed(Ipv4Addr::from_bits(address.to_bits() as u32).into())
+        }
+        // No host has an address in ::/8.
+        IpAddr::V6(address) => !(address.is_multicast() || address.is_unicast_link_local() || address.octets()[0] == 0),
+    }
 }
 
 /// Timing and thresholds for the probes of one target.
@@ -136,9 +136,10 @@ pub struct ProbeRules {
 /// Returns the default time between two probes of a target: 1 to 5 s. `targets` counts all probed targets, and
 /// `with_same_address` those at this target's IP address. Higher counts lengthen the time, to limit the probe traffic.
 pub fn default_probe_interval(targets: usize, with_same_address: usize) -> Duration {
-    let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-    let for_all = Duration::from_secs(1) * count(targets) / FAST_PROBES_PER_SECOND;
-    let for_address = MIN_PROBE_INTERVAL * count(with_same_address.max(1));
+    let targets = u32::try_from(targets).unwrap_or(u32::MAX);
+    let with_same_address = u32::try_from(with_same_address).unwrap_or(u32::MAX);
+    let for_all = Duration::from_secs(1) * targets / FAST_PROBES_PER_SECOND;
+    let for_address = MIN_PROBE_INTERVAL * with_same_address.max(1);
     if defect!(FewTargetsProbedRarely) {
         MAX_DEFAULT_INTERVAL
     } else {
@@ -168,7 +169,8 @@ impl ProbeTimeouts {
 
     /// Returns the times after the start of the probe at which the further attempts start.
     pub fn retry_times(self) -> impl Iterator<Item = Duration> {
-        (0..self.retries).map(move |n| self.first_retry + RETRY_PERIOD.saturating_sub(self.first_retry) * n / RETRIES)
+        let period = RETRY_PERIOD.saturating_sub(self.first_retry);
+        (0..self.retries).map(move |attempt| self.first_retry + period * attempt / RETRIES)
     }
 }
 
@@ -243,25 +245,34 @@ impl ProbeHistory {
     pub fn timeouts(&self, rules: ProbeRules) -> ProbeTimeouts {
         let total = rules.timeout;
         let adapts = rules.adapts_timeout && !defect!(TimeoutIgnoresRoundTrip);
-        let round_trip = self.round_trip.filter(|_| adapts && (!self.is_down() || defect!(SlowStaysDown)));
-        let Some(round_trip) = round_trip else { return ProbeTimeouts::single_attempt(total) };
+        if !adapts || (self.is_down() && !defect!(SlowStaysDown)) {
+            return ProbeTimeouts::single_attempt(total);
+        }
+        let Some(round_trip) = self.round_trip else { return ProbeTimeouts::single_attempt(total) };
         if round_trip > LATEST_FIRST_RETRY {
             // Each probe of a slow target makes all its attempts, so there are only two.
             return ProbeTimeouts { first_retry: LATEST_FIRST_RETRY, retries: 1, connection: total, total };
         }
-        let Range { start: shortest, end: longest } = CONFIRMATION_WAITS;
-        let wait = match self.run {
-            _ if !self.is_silent && !defect!(LateHandshakeFails) => total,
-            0 | 1 => shortest,
-            // The third probe makes up for the time by which the first two have delayed it.
-            2 => longest.saturating_sub((total + shortest).saturating_sub(self.interval(rules).max(MIN_OUTAGE))),
-            3.. => longest,
-        };
+        let wait = if self.is_silent || defect!(LateHandshakeFails) { self.confirmation_wait(rules) } else { total };
         ProbeTimeouts {
             first_retry: (round_trip + RETRY_MARGIN).min(LATEST_FIRST_RETRY),
             retries: if defect!(LostPacketFailsProbe) { 0 } else { RETRIES },
             connection: wait.max(2 * round_trip),
             total,
+        }
+    }
+
+    /// Returns the time for which a probe waits for a connection if the previous probe got no response.
+    fn confirmation_wait(&self, rules: ProbeRules) -> Duration {
+        let Range { start: shortest, end: longest } = CONFIRMATION_WAITS;
+        match self.run {
+            0 | 1 => shortest,
+            // The third probe makes up for the time by which the first two have delayed it.
+            2 => {
+                let delay = (rules.timeout + shortest).saturating_sub(self.interval(rules).max(MIN_OUTAGE));
+                longest.saturating_sub(delay)
+            }
+            3.. => longest,
         }
     }
 
@@ -279,10 +290,12 @@ impl ProbeHistory {
         let regular = self.last_start + varied.max(interval.min(MIN_PROBE_INTERVAL));
         let is_undecided = self.is_failing && !self.is_down() && !defect!(FailureNotRepeated);
         self.is_repetition = is_undecided && self.run == 1 && rules.thresholds.fall.get() > 2;
-        match self.run {
-            _ if self.is_repetition || is_undecided && defect!(ShortOutageDecides) => self.last_start,
-            1 | 2 if is_undecided => self.run_start + interval.max(MIN_OUTAGE),
-            _ => regular,
+        if self.is_repetition || (is_undecided && defect!(ShortOutageDecides)) {
+            self.last_start
+        } else if is_undecided && matches!(self.run, 1 | 2) {
+            self.run_start + interval.max(MIN_OUTAGE)
+        } else {
+            regular
         }
     }
 
@@ -304,24 +317,32 @@ impl ProbeHistory {
         if let Handshake::Established(sample) = connection {
             self.round_trip = Some(sample);
         }
-        if self.is_failing == success || self.run == 0 {
+
+        let starts_new_run = self.run == 0 || self.is_failing == success;
+        if starts_new_run {
             // An outage can begin while a probe waits for a slow response.
             let was_connected = matches!(connection, Handshake::Established(_));
-            (self.run, self.run_start) = (0, if was_connected { time.end } else { time.start });
+            self.run = 0;
+            self.run_start = if was_connected { time.end } else { time.start };
         }
-        (self.run, self.last_start) = (self.run.saturating_add(1), time.start);
+        self.run = self.run.saturating_add(1);
+        self.last_start = time.start;
+
         let fall = u32::from(thresholds.fall.get());
-        if !std::mem::take(&mut self.is_repetition) {
+        if !self.is_repetition {
             let window = u64::MAX >> (u64::BITS - (RATE_WINDOW * fall).min(u64::BITS));
             self.failures = (self.failures << 1 | u64::from(!success)) & window;
         }
+        self.is_repetition = false;
+
         let defect_extra = if defect!(SlowDetection) { 5 } else { 0 };
         let is_outage = !success && u32::from(self.run) >= fall + defect_extra;
         let fails_often = self.failures.count_ones() >= RATE_LIMIT * fall && !defect!(FailureRateIgnored);
         // Answers can depend on whether a failing target declines, so a single probe must not change that.
         let is_contrary = !success && self.is_down() && is_declined != (before == Some(ProbeState::Declined));
         self.contrary_run = if is_contrary { self.contrary_run.saturating_add(1) } else { 0 };
-        if (is_outage || !success && fails_often) && (!is_contrary || u32::from(self.contrary_run) >= fall) {
+        let is_confirmed = !is_contrary || u32::from(self.contrary_run) >= fall;
+        if (is_outage || (!success && fails_often)) && is_confirmed {
             self.contrary_run = 0;
             self.state = Some(match connection {
                 Handshake::NoResponse => ProbeState::Silent,
@@ -331,12 +352,16 @@ impl ProbeHistory {
         } else if success && self.run >= thresholds.rise.get() && self.failures.count_ones() < fall {
             self.state = Some(ProbeState::Up);
         }
+
         if is_outage {
             self.failures = 0;
         }
-        (self.is_failing, self.is_silent) = (!success, connection == Handshake::NoResponse);
-        self.is_urgent &= !success && !self.is_down();
-        self.state.filter(|_| self.state != before)
+        self.is_failing = !success;
+        self.is_silent = connection == Handshake::NoResponse;
+        if success || self.is_down() {
+            self.is_urgent = false;
+        }
+        if self.state == before { None } else { self.state }
     }
 
     /// Returns the conclusion from the latest probes, or `None` until enough of them agree.

@@ -55,8 +55,11 @@ impl ProbeTargets {
         }
         for probe in old.iter().filter(|probe| !new.contains(probe)) {
             let Some(target) = self.targets.get_mut(probe) else { continue };
-            if target.addresses.remove(address) && target.addresses.is_empty() {
-                commands.extend(target.is_running.then(|| ProberCommand::Stop(probe.clone())));
+            let was_listed = target.addresses.remove(address);
+            if was_listed && target.addresses.is_empty() {
+                if target.is_running {
+                    commands.push(ProberCommand::Stop(probe.clone()));
+                }
                 self.targets.remove(probe);
                 self.start_or_stop(probe, probe, commands);
             }
@@ -71,8 +74,9 @@ impl ProbeTargets {
             return Vec::new();
         };
         target.failure.clone_from(&update.failure);
+        let previous = target.result.replace(update.state);
         // A new reason alone does not concern the probes that depend on this one.
-        if target.result.replace(update.state) == Some(update.state) {
+        if previous == Some(update.state) {
             return target.addresses.iter().map(|address| (**address).clone()).collect();
         }
         self.take_turn(&update.probe, &update.probe, commands)
@@ -85,13 +89,15 @@ impl ProbeTargets {
 
     /// Starts or pauses further probes whose shared probe has changed. Returns the addresses that this affects.
     pub fn resume(&mut self, commands: &mut Vec<ProberCommand>) -> Vec<ProbedAddress> {
-        self.unfinished.pop_first().map(|(probe, first)| self.take_turn(&probe, &first, commands)).unwrap_or_default()
+        let Some((probe, first)) = self.unfinished.pop_first() else { return Vec::new() };
+        self.take_turn(&probe, &first, commands)
     }
 
     /// Calls [`start_or_stop`](ProbeTargets::start_or_stop), and returns the addresses of the probes that it has covered.
     fn take_turn(&mut self, probe: &Probe, first: &Probe, commands: &mut Vec<ProberCommand>) -> Vec<ProbedAddress> {
         self.start_or_stop(probe, first, commands);
-        let affected = self.targets.range(first..).take_while(|(other, _)| affects(probe, other)).take(PROBES_PER_TURN);
+        let affected =
+            self.targets.range(first..).take_while(|(dependent, _)| affects(probe, dependent)).take(PROBES_PER_TURN);
         affected.flat_map(|(_, target)| &target.addresses).map(|address| (**address).clone()).collect()
     }
 
@@ -102,22 +108,26 @@ impl ProbeTargets {
     /// Starts or pauses `probe` and the probes that depend on it, from `first` on and up to [`PROBES_PER_TURN`].
     fn start_or_stop(&mut self, probe: &Probe, first: &Probe, commands: &mut Vec<ProberCommand>) {
         let is_port_up = self.is_port_up(probe);
-        let mut affected = self.targets.range_mut(first..).take_while(|(other, _)| affects(probe, other));
-        for (other, target) in affected.by_ref().take(PROBES_PER_TURN) {
-            let should_run = is_port_up || !other.sends_request();
-            match (std::mem::replace(&mut target.is_running, should_run), should_run) {
-                (false, true) => {
-                    let clusters: BTreeSet<&Label> = target.addresses.iter().map(|address| &address.cluster).collect();
-                    commands.extend(clusters.into_iter().map(|name| ProberCommand::Start(other.clone(), name.clone())));
+        let mut affected = self.targets.range_mut(first..).take_while(|(dependent, _)| affects(probe, dependent));
+        for (dependent, target) in affected.by_ref().take(PROBES_PER_TURN) {
+            let should_run = is_port_up || !dependent.sends_request();
+            if target.is_running == should_run {
+                continue;
+            }
+            target.is_running = should_run;
+            if should_run {
+                let clusters: BTreeSet<&Label> = target.addresses.iter().map(|address| &address.cluster).collect();
+                for cluster in clusters {
+                    commands.push(ProberCommand::Start(dependent.clone(), cluster.clone()));
                 }
-                (true, false) => {
-                    target.result = None;
-                    commands.push(ProberCommand::Stop(other.clone()));
-                }
-                (false, false) | (true, true) => {}
+            } else {
+                target.result = None;
+                commands.push(ProberCommand::Stop(dependent.clone()));
             }
         }
-        self.unfinished.extend(affected.next().map(|(next, _)| (probe.clone(), next.clone())));
+        if let Some((next, _)) = affected.next() {
+            self.unfinished.insert(probe.clone(), next.clone());
+        }
     }
 
     /// Returns the best result of an address's running probes. While they are undecided or paused, a `previous` failure
@@ -125,8 +135,10 @@ impl ProbeTargets {
     pub fn conclude(&self, probes: &[Probe], previous: Option<ProbeState>) -> Option<ProbeState> {
         let running = probes.iter().filter_map(|probe| self.targets.get(probe)).filter(|target| target.is_running);
         let is_decided = running.clone().all(|target| target.result.is_some());
-        let best = running.filter_map(|target| target.result).min();
-        best.filter(|best| is_decided || *best == ProbeState::Up).or(previous.filter(|state| *state != ProbeState::Up))
+        match running.filter_map(|target| target.result).min() {
+            Some(best) if is_decided || best == ProbeState::Up => Some(best),
+            Some(_) | None => previous.filter(|state| *state != ProbeState::Up),
+        }
     }
 
     /// Returns the reason why one of these probes fails.
@@ -151,11 +163,12 @@ impl ProbeTargets {
     /// Returns the cluster behind an IP address, or `None` if several clusters or none use it.
     pub fn only_cluster_at(&self, ip: IpAddr) -> Option<&Label> {
         let probes = self.targets.range(Probe { address: ip, port: NonZeroU16::MIN, spec: None }..);
-        // Addresses are ordered by cluster.
-        let ends = probes.take_while(|(probe, _)| probe.address == ip);
-        let ends = ends.flat_map(|(_, target)| [target.addresses.first(), target.addresses.last()]);
+        let at_ip = probes.take_while(|(probe, _)| probe.address == ip);
+        // Addresses are ordered by cluster, so it is enough to compare the first and the last one of each probe.
+        let ends = at_ip.flat_map(|(_, target)| [target.addresses.first(), target.addresses.last()]);
         let mut clusters = ends.flatten().map(|address| &address.cluster);
-        clusters.next().filter(|first| clusters.all(|other| other == *first))
+        let first = clusters.next()?;
+        clusters.all(|cluster| cluster == first).then_some(first)
     }
 }
 
@@ -163,9 +176,9 @@ fn shared(probe: &Probe) -> Probe {
     Probe { spec: None, ..*probe }
 }
 
-/// Reports whether `probe` is `other` or its shared probe.
-fn affects(probe: &Probe, other: &Probe) -> bool {
-    probe == other || *probe == shared(other)
+/// Reports whether `probe` is `dependent` itself or its shared probe.
+fn affects(probe: &Probe, dependent: &Probe) -> bool {
+    probe == dependent || *probe == shared(dependent)
 }
 
 /// Function that finds the load balancer host name from which an IP address of a backend was resolved. It returns `None` if
@@ -181,37 +194,43 @@ pub fn probes_of(
     ip: IpAddr,
     hostname: &BalancerNameLookup<'_>,
 ) -> impl Iterator<Item = (ProbedAddress, Probe)> {
-    let own = probed_ports(backend).map(move |port| Probe { address: ip, port, spec: probe_spec(backend, port) });
-    own.flat_map(|own| own.sends_request().then(|| shared(&own)).into_iter().chain([own])).map(move |probe| {
+    let probes = probed_ports(backend).map(move |port| Probe { address: ip, port, spec: probe_spec(backend, port) });
+    probes.flat_map(with_shared_probe).map(move |probe| {
         let host = hostname(backend, ip).map_or(BalancerHost::Ip(ip), BalancerHost::Name);
         let service = probe.spec.is_some().then(|| key.clone());
         (ProbedAddress { cluster: cluster.clone(), host, port: probe.port, service }, probe)
     })
 }
 
+/// Returns `probe`, preceded by its shared probe if it sends a request.
+fn with_shared_probe(probe: Probe) -> impl Iterator<Item = Probe> {
+    let shared = probe.sends_request().then(|| shared(&probe));
+    shared.into_iter().chain([probe])
+}
+
 /// Returns the settings of a backend's own probe for one of its [probed ports](probed_ports); `None`: it has only the shared one.
 pub fn probe_spec(backend: &ClusterBackend, port: NonZeroU16) -> Option<Arc<ProbeSpec>> {
-    backend.probe.clone().or_else(|| {
-        let origin = backend.origin.as_ref().filter(|origin| origin.web_ports.contains(&port))?;
-        Some(Arc::new(origin.web_probe.as_ref()?.on_web_port(port)))
-    })
+    if backend.probe.is_some() {
+        return backend.probe.clone();
+    }
+    let origin = backend.origin.as_ref().filter(|origin| origin.web_ports.contains(&port))?;
+    Some(Arc::new(origin.web_probe.as_ref()?.on_web_port(port)))
 }
 
 /// Returns the ports to probe: that of the probe's settings, or else the [web ports](crate::model::HostOrigin::web_ports),
 /// or else the first TCP port.
 pub fn probed_ports(backend: &ClusterBackend) -> impl Iterator<Item = NonZeroU16> {
-    let web = |port| backend.origin.as_ref().is_some_and(|origin| origin.web_ports.contains(&port)).then_some(port);
+    let web_ports = backend.origin.as_ref().map_or(&[][..], |origin| &origin.web_ports);
+    let https = web_ports.contains(&HTTPS_PORT).then_some(HTTPS_PORT);
+    let http = web_ports.contains(&HTTP_PORT).then_some(HTTP_PORT);
     let first = backend.tcp_ports().next();
     let ports = match backend.probe.as_deref().map(|spec| (&spec.method, spec.port)) {
         Some((ProbeMethod::Disabled, _)) => [None, None],
         Some((_, Some(port))) => [Some(port), None],
-        Some((ProbeMethod::Request(request), None)) => {
-            [web(if request.tls { HTTPS_PORT } else { HTTP_PORT }).or(first), None]
-        }
-        Some((ProbeMethod::Connect, None)) | None => match [HTTPS_PORT, HTTP_PORT].map(web) {
-            [None, None] => [first, None],
-            ports => ports,
-        },
+        Some((ProbeMethod::Request(request), None)) if request.tls => [https.or(first), None],
+        Some((ProbeMethod::Request(_), None)) => [http.or(first), None],
+        Some((ProbeMethod::Connect, None)) | None if https.is_some() || http.is_some() => [https, http],
+        Some((ProbeMethod::Connect, None)) | None => [first, None],
     };
     ports.into_iter().flatten()
 }
@@ -222,8 +241,11 @@ pub fn probed_ports(backend: &ClusterBackend) -> impl Iterator<Item = NonZeroU16
 /// Clusters registered by Secrets never count as the owner, because they all share the same ranges. Clusters
 /// with `addresses` take no part: a maintenance page can be on the gateway of another cluster.
 pub fn belongs_to_another_cluster(address: IpAddr, cluster: ClusterId, clusters: &[ClusterConfig]) -> bool {
-    let contains = |cluster: &ClusterConfig| cluster.ingress.contains(address);
-    let is_owner = |other: &ClusterConfig| !other.is_registered() && !other.source.has_addresses() && contains(other);
-    let own = &clusters[cluster.index()];
-    !own.source.has_addresses() && !contains(own) && clusters.iter().any(is_owner)
+    let publisher = &clusters[cluster.index()];
+    if publisher.source.has_addresses() || publisher.ingress.contains(address) {
+        return false;
+    }
+    clusters
+        .iter()
+        .any(|owner| !owner.is_registered() && !owner.source.has_addresses() && owner.ingress.contains(address))
 }

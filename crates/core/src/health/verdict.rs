@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::defects::defect;
+use crate::model::health::Vote;
 use crate::model::{Health, Moment};
 
 /// Time for which an address stays down after the last reason has ended, so that it does not flap.
@@ -23,6 +24,15 @@ pub struct VoteTally {
     pub down: usize,
 }
 
+impl VoteTally {
+    pub(super) fn count(votes: &[Vote]) -> VoteTally {
+        VoteTally {
+            up: votes.iter().filter(|vote| **vote == Vote::Up).count(),
+            down: votes.iter().filter(|vote| **vote == Vote::Down).count(),
+        }
+    }
+}
+
 /// Health of an address, with the end of its hold time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AddressVerdict {
@@ -38,17 +48,18 @@ impl AddressVerdict {
         let is_agreed = tally.down >= needed;
         let is_unopposed = has_failed_here && (tally.up == 0 || defect!(UpVotesDoNotProtect));
         let is_down = self.health == Health::Down;
-        let hold_end = self.returns_at.unwrap_or(now + if defect!(SlowRecovery) { 6 * HOLD_TIME } else { HOLD_TIME });
-        let (health, returns_at) = if is_agreed || is_unopposed && is_down && !defect!(DeadAddressReturns) {
-            (Health::Down, None)
+        let hold_time = if defect!(SlowRecovery) { 6 * HOLD_TIME } else { HOLD_TIME };
+        let hold_end = self.returns_at.unwrap_or(now + hold_time);
+        // One instance cannot remove an address without the quorum, but it can keep a dead one from returning.
+        if is_agreed || (is_unopposed && is_down && !defect!(DeadAddressReturns)) {
+            AddressVerdict { health: Health::Down, returns_at: None }
         } else if is_down && now < hold_end {
-            (Health::Down, Some(hold_end))
+            AddressVerdict { health: Health::Down, returns_at: Some(hold_end) }
         } else if is_unopposed {
-            (Health::Suspect, None)
+            AddressVerdict { health: Health::Suspect, returns_at: None }
         } else {
-            (Health::Up, None)
-        };
-        AddressVerdict { health, returns_at }
+            AddressVerdict { health: Health::Up, returns_at: None }
+        }
     }
 }
 

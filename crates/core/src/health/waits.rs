@@ -30,6 +30,7 @@ pub struct WaitTracker {
     is_enabled: bool,
     /// Cluster for which this instance votes.
     own_cluster: Option<Label>,
+    /// Waits that this instance has observed or copied.
     own: BTreeMap<Subject, Wait>,
     /// Waits that other instances list, by their cluster, each with its end.
     others: BTreeMap<Label, BTreeMap<Subject, Moment>>,
@@ -48,6 +49,16 @@ enum Wait {
         /// Time until which the wait counts even if no other instance lists it.
         is_new_until: Moment,
     },
+}
+
+impl Wait {
+    /// Returns the time until the wait ends, if the cluster works from `now` on.
+    fn remaining(self, now: Moment) -> Duration {
+        match self {
+            Wait::Failing(time) => time,
+            Wait::Running { ends, .. } => ends - now,
+        }
+    }
 }
 
 /// Progress of a starting instance. It has no opinion until it has copied the waits of the others.
@@ -85,7 +96,8 @@ impl WaitTracker {
         self.own_cluster = config.own_voter().map(|id| config.cluster(id).name.clone());
         self.own.retain(|(cluster, _), _| self.is_enabled && config.find_cluster(cluster).is_some());
         if !self.is_enabled || config.voters().is_empty() {
-            (self.others, self.start) = Default::default();
+            self.others.clear();
+            self.start = Start::Alone;
         }
     }
 
@@ -126,12 +138,15 @@ impl WaitTracker {
             return;
         }
         if let Some(Wait::Running { ends, is_new_until }) = old {
-            [ends, is_new_until].into_iter().for_each(|at| _ = self.deadlines.remove(&(at, subject.clone())));
+            self.deadlines.remove(&(ends, subject.clone()));
+            self.deadlines.remove(&(is_new_until, subject.clone()));
         }
         if let Some(Wait::Running { ends, is_new_until }) = wait {
-            self.deadlines.extend([ends, is_new_until].map(|at| (at, subject.clone())));
+            self.deadlines.insert((ends, subject.clone()));
+            self.deadlines.insert((is_new_until, subject.clone()));
         }
-        self.effects.clusters.insert(subject.0);
+        let (cluster, _) = subject;
+        self.effects.clusters.insert(cluster);
     }
 
     /// Reports whether a wait of `cluster` for `name` counts.
@@ -140,21 +155,28 @@ impl WaitTracker {
     }
 
     fn is_counted(&self, subject: &Subject, now: Moment) -> bool {
-        let whole = (subject.0.clone(), None);
-        let own = self.own.get(subject).or(self.own.get(&whole));
-        if matches!(own, Some(Wait::Running { is_new_until, .. }) if now < *is_new_until) {
+        let whole_cluster = (subject.0.clone(), None);
+        let own_wait = self.own.get(subject).or(self.own.get(&whole_cluster));
+        // The other instances have had no time yet to list a new wait.
+        if matches!(own_wait, Some(Wait::Running { is_new_until, .. }) if now < *is_new_until) {
             return true;
         }
-        let lists = |waits: &BTreeMap<Subject, Moment>| waits.contains_key(subject) || waits.contains_key(&whole);
-        let mut opinions: BTreeMap<&Label, bool> =
-            self.others.iter().map(|(name, waits)| (name, lists(waits))).collect();
-        if let Some(cluster) = self.own_cluster.as_ref().filter(|_| self.start == Start::Done) {
-            *opinions.entry(cluster).or_default() |= own.is_some();
+
+        // A cluster lists the wait if any of its instances does.
+        let mut opinions = BTreeMap::<&Label, bool>::new();
+        for (voter, waits) in &self.others {
+            opinions.insert(voter, waits.contains_key(subject) || waits.contains_key(&whole_cluster));
         }
-        match opinions.len() {
-            0 => own.is_some(),
-            count => 2 * opinions.values().filter(|lists| **lists).count() >= count,
+        if self.start == Start::Done
+            && let Some(cluster) = &self.own_cluster
+        {
+            *opinions.entry(cluster).or_default() |= own_wait.is_some();
         }
+        if opinions.is_empty() {
+            return own_wait.is_some();
+        }
+        let listing = opinions.values().filter(|is_listed| **is_listed).count();
+        2 * listing >= opinions.len()
     }
 
     /// Replaces the waits of the other instances. Each ballot comes with its cluster and the time of its arrival.
@@ -174,8 +196,11 @@ impl WaitTracker {
         if self.start == Start::Alone {
             self.start = Start::CopiesAt(now + EXCHANGE_TIME);
         }
-        let has_same_waits = |(old, new): (&BTreeMap<_, _>, &BTreeMap<_, _>)| old.keys().eq(new.keys());
-        if self.others.keys().eq(others.keys()) && self.others.values().zip(others.values()).all(has_same_waits) {
+
+        // Usually only the remaining times differ, which do not affect whether a wait counts.
+        let has_same_waits = self.others.keys().eq(others.keys())
+            && self.others.values().zip(others.values()).all(|(old, new)| old.keys().eq(new.keys()));
+        if has_same_waits {
             self.others = others;
             return;
         }
@@ -188,8 +213,8 @@ impl WaitTracker {
     fn change(&mut self, subjects: BTreeSet<Subject>, now: Moment, change: impl FnOnce(&mut WaitTracker)) {
         let before: Vec<bool> = subjects.iter().map(|subject| self.is_counted(subject, now)).collect();
         change(self);
-        for (subject, before) in subjects.into_iter().zip(before) {
-            if self.is_counted(&subject, now) != before {
+        for (subject, was_counted) in subjects.into_iter().zip(before) {
+            if self.is_counted(&subject, now) != was_counted {
                 self.effects.names.insert(subject.1);
             }
         }
@@ -211,19 +236,25 @@ impl WaitTracker {
             self.effects.names.insert(subject.1);
         }
         if matches!(self.start, Start::CopiesAt(at) if at <= now) {
-            let mut copied = BTreeMap::<Subject, Moment>::new();
-            for (subject, ends) in self.others.values().flatten() {
-                if !self.own.contains_key(subject) && self.is_counted(subject, now) {
-                    copied.entry(subject.clone()).and_modify(|other| *other = (*other).max(*ends)).or_insert(*ends);
-                }
-            }
-            self.change(self.own.keys().cloned().collect(), now, |tracker| {
-                for (subject, ends) in copied {
-                    tracker.set(subject, Some(Wait::Running { ends, is_new_until: now }));
-                }
-                tracker.start = Start::Done;
-            });
+            self.copy_waits_of_others(now);
         }
+    }
+
+    /// Ends the start of this instance: adopts each wait of the others that counts, with its latest end.
+    fn copy_waits_of_others(&mut self, now: Moment) {
+        let mut copied = BTreeMap::<Subject, Moment>::new();
+        for (subject, ends) in self.others.values().flatten() {
+            if !self.own.contains_key(subject) && self.is_counted(subject, now) {
+                let latest = copied.entry(subject.clone()).or_insert(*ends);
+                *latest = (*latest).max(*ends);
+            }
+        }
+        self.change(self.own.keys().cloned().collect(), now, |tracker| {
+            for (subject, ends) in copied {
+                tracker.set(subject, Some(Wait::Running { ends, is_new_until: now }));
+            }
+            tracker.start = Start::Done;
+        });
     }
 
     /// Returns the work that has accrued since the last call.
@@ -239,9 +270,6 @@ impl WaitTracker {
         if self.start != Start::Done {
             return None;
         }
-        let size = |wait: &ListedWait| {
-            WAIT_OVERHEAD + wait.cluster.as_str().len() + wait.name.as_ref().map_or(0, |name| name.to_string().len())
-        };
         let clusters: BTreeSet<&Label> = self.own.keys().map(|(cluster, _)| cluster).collect();
         let mut all = Vec::new();
         let limit = Ballot::MAX_SIZE / clusters.len().max(1);
@@ -249,73 +277,95 @@ impl WaitTracker {
             let mut waits = Vec::new();
             let mut failures = Vec::new();
             for (name, wait) in self.of_cluster(cluster) {
-                let (list, time) = match wait {
-                    Wait::Failing(time) => (&mut failures, time),
-                    Wait::Running { ends, .. } => (&mut waits, ends - now),
-                };
-                list.push(ListedWait { cluster: cluster.clone(), name: name.clone(), seconds: time.as_secs() as u32 });
+                let seconds = wait.remaining(now).as_secs() as u32;
+                let listed = ListedWait { cluster: cluster.clone(), name: name.clone(), seconds };
+                match wait {
+                    Wait::Failing(_) => failures.push(listed),
+                    Wait::Running { .. } => waits.push(listed),
+                }
             }
-            if waits.iter().map(size).sum::<usize>() > limit {
+
+            if waits.iter().map(size_in_ballot).sum::<usize>() > limit {
                 let seconds = waits.iter().map(|wait| wait.seconds).max().unwrap_or_default();
                 waits = vec![ListedWait { cluster: cluster.clone(), name: None, seconds }];
             }
             let mut total = 0;
-            all.extend(waits.into_iter().chain(failures).take_while(|wait| {
-                total += size(wait);
-                total <= limit
-            }));
+            for wait in waits.into_iter().chain(failures) {
+                total += size_in_ballot(&wait);
+                if total > limit {
+                    break;
+                }
+                all.push(wait);
+            }
         }
         Some(all)
     }
 
     fn of_cluster<'a>(&'a self, cluster: &'a Label) -> impl Iterator<Item = (&'a Option<FederatedKey>, Wait)> {
-        let own = self.own.range((cluster.clone(), None)..).take_while(move |((other, _), _)| other == cluster);
-        own.map(|((_, name), wait)| (name, *wait))
+        let waits = self.own.range((cluster.clone(), None)..).take_while(move |((waiting, _), _)| waiting == cluster);
+        waits.map(|((_, name), wait)| (name, *wait))
     }
 
     /// Returns the time until a wait that counts ends, if the cluster works from now on.
     pub fn remaining(&self, cluster: &Label, name: &FederatedKey, now: Moment) -> Option<Duration> {
-        let subjects = [Some(name.clone()), None].map(|name| (cluster.clone(), name));
-        let own = subjects.iter().find_map(|subject| self.own.get(subject)).map(|wait| match wait {
-            Wait::Failing(time) => *time,
-            Wait::Running { ends, .. } => *ends - now,
-        });
+        if !self.counts(cluster, name, now) {
+            return None;
+        }
+        let subjects = [(cluster.clone(), Some(name.clone())), (cluster.clone(), None)];
+        if let Some(wait) = subjects.iter().find_map(|subject| self.own.get(subject)) {
+            return Some(wait.remaining(now));
+        }
         let listed = self.others.values().flat_map(|waits| subjects.iter().filter_map(|subject| waits.get(subject)));
-        own.or_else(|| listed.max().map(|ends| *ends - now)).filter(|_| self.counts(cluster, name, now))
+        listed.max().map(|ends| *ends - now)
     }
 
     /// Returns the number of names for which a cluster waits according to this instance, and the longest remaining time.
     pub fn running(&self, cluster: &Label, now: Moment) -> Option<(usize, Duration)> {
-        let remaining = |(name, wait): (&Option<FederatedKey>, Wait)| match wait {
-            Wait::Running { ends, .. } if self.is_counted(&(cluster.clone(), name.clone()), now) => Some(ends - now),
-            Wait::Running { .. } | Wait::Failing(_) => None,
-        };
-        let times: Vec<Duration> = self.of_cluster(cluster).filter_map(remaining).collect();
+        let mut times = Vec::new();
+        for (name, wait) in self.of_cluster(cluster) {
+            if let Wait::Running { ends, .. } = wait
+                && self.is_counted(&(cluster.clone(), name.clone()), now)
+            {
+                times.push(ends - now);
+            }
+        }
         times.iter().max().map(|longest| (times.len(), *longest))
     }
 
     /// Returns the waits of a cluster for its snapshot. `clock` is the time of day at `now`.
     pub fn save(&self, cluster: &Label, now: Moment, clock: Timestamp) -> Vec<SavedWait> {
-        let save = |(name, wait): (&Option<FederatedKey>, Wait)| match wait {
-            Wait::Failing(_) => SavedWait { name: name.clone(), ends: None },
-            Wait::Running { ends, .. } => SavedWait { name: name.clone(), ends: clock.checked_add(ends - now).ok() },
-        };
-        self.of_cluster(cluster).map(save).collect()
+        let mut saved = Vec::new();
+        for (name, wait) in self.of_cluster(cluster) {
+            let ends = match wait {
+                Wait::Failing(_) => None,
+                Wait::Running { ends, .. } => clock.checked_add(ends - now).ok(),
+            };
+            saved.push(SavedWait { name: name.clone(), ends });
+        }
+        saved
     }
 
     /// Continues with the waits from a cluster's snapshot. Call it before the cluster's services are added.
     pub fn restore(&mut self, cluster: &Label, saved: Vec<SavedWait>, now: Moment, clock: Timestamp) {
-        let is_enabled = self.is_enabled;
-        for SavedWait { name, ends } in saved.into_iter().filter(|_| is_enabled) {
+        if !self.is_enabled {
+            return;
+        }
+        for SavedWait { name, ends } in saved {
             let wait = match ends.map(|ends| Duration::try_from(ends.duration_since(clock))) {
                 // The first observation sets the time.
                 None => Wait::Failing(Duration::ZERO),
                 Some(Ok(remaining)) => Wait::Running { ends: now + remaining, is_new_until: now },
+                // The wait has ended in the meantime.
                 Some(Err(_)) => continue,
             };
             self.set((cluster.clone(), name), Some(wait));
         }
     }
+}
+
+/// Returns the maximum size of a wait in a ballot, in bytes of JSON.
+fn size_in_ballot(wait: &ListedWait) -> usize {
+    WAIT_OVERHEAD + wait.cluster.as_str().len() + wait.name.as_ref().map_or(0, |name| name.to_string().len())
 }
 
 #[cfg(test)]

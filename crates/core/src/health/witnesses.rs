@@ -43,8 +43,13 @@ impl Voters {
             (false, false) => (0, WitnessBenefit::Removal),
             (true, false) => (1, WitnessBenefit::RemovalWithoutOneVoter),
         };
-        let with = |witnesses: &usize| Voters { count: self.count + witnesses, ..self }.can_remove(missing);
-        (1..=MAX_WITNESSES).find(with).map(|witnesses| WitnessAdvice { witnesses, benefit })
+        for witnesses in 1..=MAX_WITNESSES {
+            let extended = Voters { count: self.count + witnesses, ..self };
+            if extended.can_remove(missing) {
+                return Some(WitnessAdvice { witnesses, benefit });
+            }
+        }
+        None
     }
 }
 
