@@ -73,9 +73,11 @@ pub fn parse_duration(mut text: &str) -> Option<Duration> {
     const UNITS: [(&str, u64); 5] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
     let mut milliseconds: u64 = 0;
     loop {
-        let (digits, rest) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
+        let unit_start = text.find(|character: char| !character.is_ascii_digit())?;
+        let (digits, rest) = text.split_at(unit_start);
         let (rest, factor) = UNITS.iter().find_map(|(unit, factor)| Some((rest.strip_prefix(unit)?, factor)))?;
-        milliseconds = milliseconds.checked_add(digits.parse::<u64>().ok()?.checked_mul(*factor)?)?;
+        let number: u64 = digits.parse().ok()?;
+        milliseconds = milliseconds.checked_add(number.checked_mul(*factor)?)?;
         if rest.is_empty() {
             return Some(Duration::from_millis(milliseconds));
         }
@@ -85,9 +87,11 @@ pub fn parse_duration(mut text: &str) -> Option<Duration> {
 
 /// Parses a whole number of seconds, without a unit or as a duration such as `5m`.
 pub fn parse_seconds(text: &str) -> Option<u64> {
-    text.parse()
-        .ok()
-        .or_else(|| parse_duration(text).filter(|time| time.subsec_nanos() == 0).map(|time| time.as_secs()))
+    if let Ok(seconds) = text.parse() {
+        return Some(seconds);
+    }
+    let time = parse_duration(text)?;
+    (time.subsec_nanos() == 0).then_some(time.as_secs())
 }
 
 /// Returns a number with its noun, such as `1 service` or `2 services`. The plural of `noun` must end in `s` or `es`.
@@ -323,9 +327,13 @@ impl ClusterBackend {
 
     /// Describes why the backend [is below its minimum](ClusterBackend::is_below_minimum), if it is.
     pub fn shortfall(&self) -> Option<String> {
-        let incomplete = self.origin.as_ref().and_then(|origin| origin.incomplete.as_ref());
-        self.is_below_minimum
-            .then(|| incomplete.map_or("fewer ready pods than min-ready".to_owned(), ToString::to_string))
+        if !self.is_below_minimum {
+            return None;
+        }
+        match self.origin.as_ref().and_then(|origin| origin.incomplete.as_ref()) {
+            Some(reason) => Some(reason.to_string()),
+            None => Some("fewer ready pods than min-ready".to_owned()),
+        }
     }
 
     /// Reports whether the backend is exported by the configuration or by a ServiceExport, so that some zone can have it.
@@ -376,7 +384,7 @@ impl FederatedService {
     }
 }
 
-/// Everything of a host name's own that affects its answers, in an opaque encoding.
+/// Properties that are specific to a host name and affect its answers, in an opaque encoding.
 ///
 /// It omits the state that names share: the addresses, pods and TCP verdicts of gateways, and the drains of clusters. Names
 /// with equal profiles have equal answers, whatever that state is.

@@ -56,18 +56,18 @@ impl ServiceBinding {
     /// HTTP without TLS gets none: an HTTPS record makes browsers use TLS (RFC 9460 section 9.5), and HTTP must not have
     /// SVCB records (section 9).
     pub fn from_app_protocol(app_protocol: &str, port: &Port) -> Option<ServiceBinding> {
-        let https = |alpn| Some(ServiceBinding::https(port.number, alpn));
+        let number = port.number;
         match (app_protocol.to_ascii_lowercase().as_str(), port.protocol) {
-            ("https" | "wss" | "kubernetes.io/wss", Protocol::Tcp) => https(Alpn::HTTP1),
-            ("h2", Protocol::Tcp) => https(Alpn::HTTP1.union(Alpn::H2)),
-            ("https" | "h3", Protocol::Udp) => https(Alpn::H3),
+            ("https" | "wss" | "kubernetes.io/wss", Protocol::Tcp) => Some(ServiceBinding::https(number, Alpn::HTTP1)),
+            ("h2", Protocol::Tcp) => Some(ServiceBinding::https(number, Alpn::HTTP1.union(Alpn::H2))),
+            ("https" | "h3", Protocol::Udp) => Some(ServiceBinding::https(number, Alpn::H3)),
             ("https" | "wss" | "h2" | "h3" | "http" | "http2" | "h2c" | "ws", _) => None,
             // Other names below a service have these labels.
             ("tcp" | "udp" | "sctp" | "explain" | "acme-challenge", _) => None,
             (scheme, _) => {
                 // The label of the record has an underscore in front.
                 let scheme = Label::parse(scheme).ok().filter(|scheme| scheme.as_bytes().len() < 63)?;
-                Some(ServiceBinding { scheme, port: port.number, alpn: Alpn::default() })
+                Some(ServiceBinding { scheme, port: number, alpn: Alpn::default() })
             }
         }
     }
@@ -76,7 +76,7 @@ impl ServiceBinding {
     pub fn normalize(bindings: &mut Vec<ServiceBinding>) {
         bindings.sort();
         bindings.dedup_by(|later, first| {
-            let is_same = (&later.scheme, later.port) == (&first.scheme, first.port);
+            let is_same = later.scheme == first.scheme && later.port == first.port;
             if is_same {
                 first.alpn = first.alpn.union(later.alpn);
             }

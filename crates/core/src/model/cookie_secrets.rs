@@ -21,10 +21,11 @@ impl CookieSecret {
     pub fn parse(text: &str) -> Option<CookieSecret> {
         let (pairs, []) = text.as_bytes().as_chunks::<2>() else { return None };
         let pairs: &[[u8; 2]; 16] = pairs.try_into().ok()?;
-        let digit = |octet: u8| char::from(octet).to_digit(16);
         let mut secret = [0; 16];
         for (octet, &[high, low]) in secret.iter_mut().zip(pairs) {
-            *octet = (digit(high)? << 4 | digit(low)?) as u8;
+            let high = char::from(high).to_digit(16)?;
+            let low = char::from(low).to_digit(16)?;
+            *octet = (high << 4 | low) as u8;
         }
         Some(CookieSecret(secret))
     }

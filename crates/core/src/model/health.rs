@@ -91,7 +91,8 @@ impl ProbedAddress {
         let (name, port) = host_port.rsplit_once(':')?;
         let host = match host_port.parse::<SocketAddr>() {
             Ok(socket) => BalancerHost::Ip(socket.ip()),
-            Err(_) => is_host_name(name).then(|| BalancerHost::Name(name.into()))?,
+            Err(_) if is_host_name(name) => BalancerHost::Name(name.into()),
+            Err(_) => return None,
         };
         Some(ProbedAddress { cluster, host, port: port.parse().ok()?, service })
     }
@@ -118,7 +119,10 @@ impl ProbedAddress {
 impl fmt::Display for ProbedAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.host_port())?;
-        self.service.iter().try_for_each(|service| write!(f, " {service}"))
+        if let Some(service) = &self.service {
+            write!(f, " {service}")?;
+        }
+        Ok(())
     }
 }
 

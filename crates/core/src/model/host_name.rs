@@ -58,7 +58,7 @@ impl HostName {
     /// `.example.com` and `.com`. Each is the [`suffix`](HostName::suffix) of such a name.
     pub fn suffixes(&self) -> impl Iterator<Item = &str> {
         let exact = self.wildcard_parent().is_none().then_some(&*self.0);
-        exact.into_iter().chain(self.0.match_indices('.').map(|(at, _)| &self.0[at..]))
+        exact.into_iter().chain(self.0.match_indices('.').map(|(dot, _)| &self.0[dot..]))
     }
 
     /// Returns the name without the `*` of a wildcard.
@@ -101,7 +101,8 @@ impl FederatedKey {
 
     /// Returns the number of the candidate set for which this key [stands](HostName::of_set), or `None` for a real name.
     pub(crate) fn set_number(&self) -> Option<u64> {
-        self.as_host()?.0.rsplit_once('#')?.1.parse().ok()
+        let (_, number) = self.as_host()?.as_str().rsplit_once('#')?;
+        number.parse().ok()
     }
 
     /// Returns the approximate size of the key's allocations in bytes.
@@ -131,8 +132,13 @@ impl FromStr for FederatedKey {
     /// Parses `NAMESPACE/SERVICE` or a host name. A single label is rejected: it is usually a Service without its
     /// namespace.
     fn from_str(text: &str) -> Result<FederatedKey, FederatedKeyError> {
-        let host = || HostName::parse(text).ok().filter(|host| host.0.contains('.')).map(FederatedKey::Host);
-        text.parse().ok().map(FederatedKey::Service).or_else(host).ok_or(FederatedKeyError)
+        if let Ok(service) = text.parse() {
+            return Ok(FederatedKey::Service(service));
+        }
+        match HostName::parse(text) {
+            Ok(host) if host.0.contains('.') => Ok(FederatedKey::Host(host)),
+            Ok(_) | Err(_) => Err(FederatedKeyError),
+        }
     }
 }
 

@@ -111,9 +111,10 @@ impl fmt::Debug for Label {
 
 /// Reports whether `octets` are a valid [`Label`].
 pub fn is_label(octets: &[u8]) -> bool {
-    let inner = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
-    let edges = octets.first() != Some(&b'-') && octets.last() != Some(&b'-');
-    (1..=63).contains(&octets.len()) && edges && octets.iter().all(inner)
+    (1..=63).contains(&octets.len())
+        && octets.first() != Some(&b'-')
+        && octets.last() != Some(&b'-')
+        && octets.iter().all(|octet| octet.is_ascii_lowercase() || octet.is_ascii_digit() || *octet == b'-')
 }
 
 /// Reports whether `text` consists of valid labels, separated by dots.
@@ -165,9 +166,10 @@ impl FromStr for ServiceKey {
     type Err = ServiceKeyError;
 
     fn from_str(text: &str) -> Result<ServiceKey, ServiceKeyError> {
-        let label = |text| Label::parse(text).map_err(|_| ServiceKeyError);
         let (namespace, name) = text.split_once('/').ok_or(ServiceKeyError)?;
-        Ok(ServiceKey { namespace: label(namespace)?, name: label(name)? })
+        let namespace = Label::parse(namespace).map_err(|_| ServiceKeyError)?;
+        let name = Label::parse(name).map_err(|_| ServiceKeyError)?;
+        Ok(ServiceKey { namespace, name })
     }
 }
 

@@ -47,7 +47,9 @@ impl From<Reason> for Note {
 /// Writes the subject and the reason. Callers add the names of the service and the cluster where they are needed.
 impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.subject.iter().try_for_each(|subject| write!(f, "{subject}: "))?;
+        if let Some(subject) = &self.subject {
+            write!(f, "{subject}: ")?;
+        }
         self.reason.fmt(f)
     }
 }
@@ -288,7 +290,9 @@ impl Reason {
 
     /// Puts `parent`, the path of the surrounding value, in front of the path of an invalid field.
     pub fn within(mut self, parent: &str) -> Reason {
-        if let (Reason::Field { path, .. }, false) = (&mut self, parent.is_empty()) {
+        if let Reason::Field { path, .. } = &mut self
+            && !parent.is_empty()
+        {
             *path = if path.is_empty() { parent.to_owned() } else { format!("{parent}.{path}") };
         }
         self
@@ -426,16 +430,21 @@ impl Category {
 
 /// Returns the message for an address outside of the configured ranges. It names the setting that must include it.
 fn missing_range(is_special_purpose: bool) -> &'static str {
-    match is_special_purpose {
-        true => "it is special-purpose (RFC 6890) and not in the cluster's ingressCidrs",
-        false => "it is not in the cluster's globalIngressCidrs",
+    if is_special_purpose {
+        "it is special-purpose (RFC 6890) and not in the cluster's ingressCidrs"
+    } else {
+        "it is not in the cluster's globalIngressCidrs"
     }
 }
 
 /// Lists the first few `services` by name for a message. `others` turns the number of the rest into text: " and 5 more".
 fn first_services(services: &[ServiceKey], others: fn(usize) -> String) -> String {
     let names: Vec<String> = services.iter().take(MAX_NAMED_SERVICES).map(ToString::to_string).collect();
-    names.join(", ") + &if services.len() > names.len() { others(services.len() - names.len()) } else { String::new() }
+    let mut text = names.join(", ");
+    if services.len() > names.len() {
+        text += &others(services.len() - names.len());
+    }
+    text
 }
 
 fn and_more(count: usize) -> String {

@@ -55,6 +55,22 @@ pub enum ProbeMethod {
     Request(ProbeRequest),
 }
 
+impl ProbeMethod {
+    /// Returns the method that the first word of the text form names, with the default settings.
+    fn from_word(word: &str) -> Option<ProbeMethod> {
+        let kind = match word {
+            "none" => return Some(ProbeMethod::Disabled),
+            "tcp" => return Some(ProbeMethod::Connect),
+            "tls" => RequestKind::Handshake,
+            "http" | "https" => RequestKind::Http { path: "/".into(), status: SUCCESS_STATUS },
+            "grpc" | "grpcs" => RequestKind::Grpc { service: "".into() },
+            _ => return None,
+        };
+        let tls = matches!(word, "tls" | "https" | "grpcs");
+        Some(ProbeMethod::Request(ProbeRequest { tls, host: None, kind }))
+    }
+}
+
 /// Request that a probe sends, and the expected response.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProbeRequest {
@@ -143,19 +159,7 @@ impl ProbeSpec {
 
     fn parse_with(text: &str, find_port: &PortLookup<'_>) -> Result<ProbeSpec, ProbeSpecError> {
         let mut words = text.split_ascii_whitespace();
-        let http = || RequestKind::Http { path: "/".into(), status: SUCCESS_STATUS };
-        let grpc = || RequestKind::Grpc { service: "".into() };
-        let request = |tls, kind| ProbeMethod::Request(ProbeRequest { tls, host: None, kind });
-        let method = match words.next() {
-            Some("none") => ProbeMethod::Disabled,
-            Some("tcp") => ProbeMethod::Connect,
-            Some("tls") => request(true, RequestKind::Handshake),
-            Some("http") => request(false, http()),
-            Some("https") => request(true, http()),
-            Some("grpc") => request(false, grpc()),
-            Some("grpcs") => request(true, grpc()),
-            _ => return Err(ProbeSpecError::Method),
-        };
+        let method = words.next().and_then(ProbeMethod::from_word).ok_or(ProbeSpecError::Method)?;
         let mut spec = ProbeSpec { method, port: None, interval: None, timeout: None, fall: None, rise: None };
         let mut keys = Vec::new();
         for word in words {
@@ -186,22 +190,34 @@ impl ProbeSpec {
             ("rise", _) => self.rise = Some(parse_threshold(value).ok_or(ProbeSpecError::Threshold)?),
             ("host", ProbeMethod::Request(request)) => {
                 let name = value.to_ascii_lowercase();
-                request.host = Some(Some(name).filter(|name| is_probe_host(name)).ok_or(ProbeSpecError::Host)?.into());
+                if !is_probe_host(&name) {
+                    return Err(ProbeSpecError::Host);
+                }
+                request.host = Some(name.into());
             }
             ("path", ProbeMethod::Request(ProbeRequest { kind: RequestKind::Http { path, .. }, .. })) => {
-                *path = Some(value).filter(|path| is_path(path)).ok_or(ProbeSpecError::Path)?.into();
+                if !is_path(value) {
+                    return Err(ProbeSpecError::Path);
+                }
+                *path = value.into();
             }
             ("status", ProbeMethod::Request(ProbeRequest { kind: RequestKind::Http { status, .. }, .. })) => {
                 *status = parse_status_range(value).ok_or(ProbeSpecError::Status)?;
             }
             ("service", ProbeMethod::Request(ProbeRequest { kind: RequestKind::Grpc { service }, .. })) => {
-                *service = Some(value).filter(|name| is_grpc_service(name)).ok_or(ProbeSpecError::Service)?.into();
+                if !is_grpc_service(value) {
+                    return Err(ProbeSpecError::Service);
+                }
+                *service = value.into();
             }
+            // `route` replaces the health check of a gRPC probe, so it is not possible after `service=NAME`.
             ("route", ProbeMethod::Request(ProbeRequest { kind, .. }))
                 if *kind == (RequestKind::Grpc { service: "".into() }) =>
             {
-                let service = Some(value).filter(|name| is_grpc_route(name)).ok_or(ProbeSpecError::Route)?.into();
-                *kind = RequestKind::GrpcRoute { service };
+                if !is_grpc_route(value) {
+                    return Err(ProbeSpecError::Route);
+                }
+                *kind = RequestKind::GrpcRoute { service: value.into() };
             }
             _ => return Err(ProbeSpecError::UnknownSetting),
         }
@@ -210,12 +226,12 @@ impl ProbeSpec {
 }
 
 fn parse_port(text: &str, ports: &[Port]) -> Option<NonZeroU16> {
-    let number = text.parse().ok();
-    let matches = |port: &&Port| match number {
-        Some(number) => port.number == number,
-        None => port.name.as_ref().is_some_and(|name| name.as_str() == text),
+    let mut tcp_ports = ports.iter().filter(|port| port.protocol == Protocol::Tcp);
+    let port = match text.parse::<NonZeroU16>() {
+        Ok(number) => tcp_ports.find(|port| port.number == number)?,
+        Err(_) => tcp_ports.find(|port| port.name.as_ref().is_some_and(|name| name.as_str() == text))?,
     };
-    ports.iter().filter(|port| port.protocol == Protocol::Tcp).find(matches).map(|port| port.number)
+    Some(port.number)
 }
 
 fn parse_duration_in(text: &str, range: RangeInclusive<Duration>) -> Option<Duration> {
@@ -234,8 +250,9 @@ fn is_probe_host(text: &str) -> bool {
 
 /// Reports whether `text` is a path, optionally with a query, as in a request (RFC 3986 sections 3.3 and 3.4).
 pub fn is_path(text: &str) -> bool {
-    let allowed = |b: u8| b.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/?%".contains(&b);
-    text.starts_with('/') && text.len() <= MAX_TEXT_LENGTH && text.bytes().all(allowed)
+    text.starts_with('/')
+        && text.len() <= MAX_TEXT_LENGTH
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/?%".contains(&byte))
 }
 
 fn is_grpc_service(text: &str) -> bool {
@@ -244,15 +261,21 @@ fn is_grpc_service(text: &str) -> bool {
 
 /// Reports whether `text` is the full name of a gRPC service, and thus one segment of a path.
 pub fn is_grpc_route(text: &str) -> bool {
-    let is_identifier = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
     text.len() <= MAX_TEXT_LENGTH && text.split('.').all(is_identifier)
 }
 
+fn is_identifier(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
+fn parse_status(text: &str) -> Option<u16> {
+    text.parse().ok().filter(|status| (100..=599).contains(status))
+}
+
 fn parse_status_range(text: &str) -> Option<(u16, u16)> {
-    let status = |text: &str| text.parse().ok().filter(|status| (100..=599).contains(status));
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let first = status(first)?;
-    let last = status(last)?;
+    let first = parse_status(first)?;
+    let last = parse_status(last)?;
     (first <= last).then_some((first, last))
 }
 

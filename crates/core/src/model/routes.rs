@@ -314,16 +314,25 @@ impl NamespaceSelector {
     /// Reports whether the selector may match the namespace `name`. If the Namespace object is unknown, only requirements
     /// on its name can exclude it.
     pub fn may_match(&self, name: &Label, namespace: Option<&Namespace>) -> bool {
-        self.0.iter().all(|LabelRequirement { key, values, is_negated }| {
-            let value = match namespace {
-                _ if key == Self::NAME_LABEL => Some(name.as_str()),
-                Some(namespace) => namespace.labels.get(key).map(String::as_str),
-                None => return true,
-            };
-            let is_listed =
-                |value: &str| values.as_ref().is_none_or(|values| values.iter().any(|other| other == value));
-            value.is_some_and(is_listed) != *is_negated
+        self.0.iter().all(|requirement| {
+            if requirement.key == Self::NAME_LABEL {
+                return requirement.is_met_by(Some(name.as_str()));
+            }
+            let Some(namespace) = namespace else { return true };
+            requirement.is_met_by(namespace.labels.get(&requirement.key).map(String::as_str))
         })
+    }
+}
+
+impl LabelRequirement {
+    /// Reports whether a label with this `value` meets the requirement. `None`: the label does not exist.
+    fn is_met_by(&self, value: Option<&str>) -> bool {
+        let is_match = match (value, &self.values) {
+            (None, _) => false,
+            (Some(_), None) => true,
+            (Some(value), Some(values)) => values.iter().any(|listed| listed == value),
+        };
+        is_match != self.is_negated
     }
 }
 
