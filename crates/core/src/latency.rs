@@ -48,60 +48,86 @@ impl LatencyTracker {
     /// Changes to a new configuration. Clusters keep their times by name.
     pub fn reconfigure(&mut self, config: Arc<Config>) {
         let old = std::mem::replace(self, LatencyTracker::new(config.clone()));
-        let new_id = |id: ClusterId| config.find_cluster(&old.config.cluster(id).name).map(|(id, _)| id);
-        let renumbered = |((from, to), known): (_, Measurement)| Some(((new_id(from)?, new_id(to)?), known));
-        let is_possible = |(pair, known): &(_, Measurement)| clusters::is_possible(&config, *pair, known.time);
         if config.measures_clusters() {
-            self.between.pairs = old.between.pairs.into_iter().filter_map(renumbered).filter(is_possible).collect();
+            for ((from, to), measurement) in old.between.pairs {
+                let Some(from) = self.renumber(from, &old.config) else { continue };
+                let Some(to) = self.renumber(to, &old.config) else { continue };
+                // The regions of the clusters may have changed.
+                if clusters::is_possible(&config, (from, to), measurement.time) {
+                    self.between.pairs.insert((from, to), measurement);
+                }
+            }
         }
-        if old.config.own_cluster.and_then(new_id) == config.own_cluster {
-            self.windows = old.windows.into_iter().filter_map(|(id, window)| Some((new_id(id)?, window))).collect();
+
+        // The samples are only valid while this instance stays in the same cluster.
+        if old.config.own_cluster.and_then(|id| self.renumber(id, &old.config)) == config.own_cluster {
+            for (cluster, window) in old.windows {
+                if let Some(cluster) = self.renumber(cluster, &old.config) {
+                    self.windows.insert(cluster, window);
+                }
+            }
         }
         self.impossible_times = old.impossible_times;
+    }
+
+    /// Returns the current id of the cluster that has `id` in `old_config`, or `None` if it was removed.
+    fn renumber(&self, id: ClusterId, old_config: &Config) -> Option<ClusterId> {
+        self.config.find_cluster(&old_config.cluster(id).name).map(|(id, _)| id)
     }
 
     /// Applies the results of a few seconds of probes: the shortest connection time of each address, with its cluster.
     ///
     /// The median of a cluster's addresses is its sample, because a few of them may belong to a content delivery network.
     pub fn apply_probes(&mut self, times: impl Iterator<Item = (ClusterId, Duration)>, now: Moment) {
-        let Some(own) = self.config.own_cluster.filter(|_| self.config.measures_clusters()) else {
+        if !self.config.measures_clusters() {
             return;
-        };
+        }
+        let Some(from) = self.config.own_cluster else { return };
         let mut by_cluster = BTreeMap::<ClusterId, Vec<RoundTrip>>::new();
-        for (cluster, time) in times.filter(|(cluster, _)| *cluster != own) {
-            match clusters::is_possible(&self.config, (own, cluster), time.into()) {
-                true => by_cluster.entry(cluster).or_default().push(time.into()),
-                false => self.impossible_times += 1,
+        for (to, time) in times.filter(|(to, _)| *to != from) {
+            if clusters::is_possible(&self.config, (from, to), time.into()) {
+                by_cluster.entry(to).or_default().push(time.into());
+            } else {
+                self.impossible_times += 1;
             }
         }
-        for (cluster, mut times) in by_cluster {
+
+        for (to, mut times) in by_cluster {
             times.sort_unstable();
-            let known = self.between.pairs.get(&(own, cluster));
-            let window = self.windows.entry(cluster).or_default();
-            if let Some(new) = window.add(times[times.len() / 2], known.copied(), seconds(now)) {
-                self.set_cluster_time((own, cluster), new);
+            let median = times[times.len() / 2];
+            let known = self.between.pairs.get(&(from, to)).copied();
+            let window = self.windows.entry(to).or_default();
+            if let Some(new) = window.add(median, known, seconds(now)) {
+                self.set_cluster_time((from, to), new);
             }
         }
     }
 
     fn set_cluster_time(&mut self, pair: (ClusterId, ClusterId), new: Measurement) {
-        self.has_new_cluster_times |= self.between.pairs.insert(pair, new).is_none_or(|old| old.time != new.time);
+        let old = self.between.pairs.insert(pair, new);
+        self.has_new_cluster_times |= old.is_none_or(|old| old.time != new.time);
     }
 
     /// Applies a report that a running instance has written to the API server of `from`.
     pub fn apply_report(&mut self, from: ClusterId, report: &LatencyReport, now: Moment) {
-        let config = self.config.clone();
-        let now = seconds(now);
-        let merged = |known: Option<Measurement>, new| known.map_or(new, |known| known.merge(new));
-        for (name, &(time, age)) in report.clusters.iter().filter(|_| config.measures_clusters()) {
-            let pair = config.find_cluster(name).map(|(to, _)| (from, to)).filter(|(_, to)| *to != from);
-            let Some((pair, new)) = pair.zip(Measurement::reported(time, age, clusters::LIFETIME, now)) else {
+        if !self.config.measures_clusters() {
+            return;
+        }
+        for (name, &(time, age)) in &report.clusters {
+            let Some((to, _)) = self.config.find_cluster(name) else { continue };
+            if to == from {
                 continue;
-            };
-            match clusters::is_possible(&config, pair, time) {
-                true => self.set_cluster_time(pair, merged(self.between.pairs.get(&pair).copied(), new)),
-                false => self.impossible_times += 1,
             }
+            let Some(reported) = Measurement::reported(time, age, clusters::LIFETIME, seconds(now)) else { continue };
+            if !clusters::is_possible(&self.config, (from, to), time) {
+                self.impossible_times += 1;
+                continue;
+            }
+            let merged = match self.between.pairs.get(&(from, to)) {
+                Some(known) => known.merge(reported),
+                None => reported,
+            };
+            self.set_cluster_time((from, to), merged);
         }
     }
 
@@ -112,7 +138,9 @@ impl LatencyTracker {
 
     /// Removes expired times. Returns the report for this instance's next ballot.
     pub fn tick(&mut self, moment: Moment) -> Option<LatencyReport> {
-        self.next_deadline().filter(|at| *at <= moment)?;
+        if self.next_deadline().is_none_or(|deadline| moment < deadline) {
+            return None;
+        }
         self.next_tick = moment + TICK;
         let now = seconds(moment);
         let before = self.between.pairs.len();
@@ -123,9 +151,12 @@ impl LatencyTracker {
 
     /// Returns the times from a cluster to the other clusters.
     fn report(&self, from: ClusterId, now: Seconds) -> LatencyReport {
-        let name = |id| self.config.cluster(id).name.clone();
-        let times = self.between.row(from).map(|(to, known)| (name(to), (known.time, known.reported_age(now))));
-        LatencyReport { clusters: times.collect() }
+        let mut report = LatencyReport::default();
+        for (to, known) in self.between.row(from) {
+            let name = self.config.cluster(to).name.clone();
+            report.clusters.insert(name, (known.time, known.reported_age(now)));
+        }
+        report
     }
 
     /// Returns the times between the clusters if they have changed since the last call.
@@ -138,11 +169,13 @@ impl LatencyTracker {
     }
 
     pub fn write_metrics(&self, scrape: &mut Scrape) {
-        let name = |id| self.config.cluster(id).name.as_str();
         // Each instance exports only the times from its own cluster, so that the number of series does not grow as a square.
-        for (to, time) in self.config.own_cluster.into_iter().flat_map(|own| self.between.from(own)) {
-            let help = "Round-trip time in use from the cluster of this instance to another cluster.";
-            scrape.gauge("signpost_latency_round_trip_seconds", help, &[("cluster", name(to))], Duration::from(time));
+        if let Some(own_cluster) = self.config.own_cluster {
+            for (to, time) in self.between.from(own_cluster) {
+                let help = "Round-trip time in use from the cluster of this instance to another cluster.";
+                let labels = [("cluster", self.config.cluster(to).name.as_str())];
+                scrape.gauge("signpost_latency_round_trip_seconds", help, &labels, Duration::from(time));
+            }
         }
         if self.config.measures_clusters() {
             let help = "Times between clusters that were ignored, because they are too short for the distance.";

@@ -32,17 +32,20 @@ fn coordinates(config: &Config, cluster: ClusterId) -> Option<Coordinates> {
 }
 
 /// Returns the round-trip time of light in glass fibre between two places: 1 ms for each 100 km.
-fn shortest_round_trip(one: Coordinates, other: Coordinates) -> RoundTrip {
-    (f64::from(one.kilometers_to(other).saturating_sub(COORDINATE_ERROR)) / 100.0).into()
+fn shortest_round_trip(from: Coordinates, to: Coordinates) -> RoundTrip {
+    let kilometers = from.kilometers_to(to).saturating_sub(COORDINATE_ERROR);
+    RoundTrip::from(f64::from(kilometers) / 100.0)
 }
 
 /// Reports whether light can travel between two clusters and back in `time`. It can if their distance is unknown.
 pub(super) fn is_possible(config: &Config, (from, to): (ClusterId, ClusterId), time: RoundTrip) -> bool {
-    let ends = coordinates(config, from).zip(coordinates(config, to));
-    ends.is_none_or(|(from, to)| time >= shortest_round_trip(from, to))
+    let Some(from) = coordinates(config, from) else { return true };
+    let Some(to) = coordinates(config, to) else { return true };
+    time >= shortest_round_trip(from, to)
 }
 
 impl ClusterTimes {
+    /// Returns the measurements that one cluster has made, by the measured cluster.
     pub(super) fn row(&self, from: ClusterId) -> impl Iterator<Item = (ClusterId, Measurement)> {
         self.pairs.range((from, ClusterId(0))..=(from, ClusterId(u16::MAX))).map(|((_, to), known)| (*to, *known))
     }
@@ -52,20 +55,23 @@ impl ClusterTimes {
     /// If the opposite direction takes more than twice as long, its time applies: the cluster has then measured a proxy
     /// near itself. This finds proxies without knowing any distance, and lets no cluster make itself nearer.
     pub fn from(&self, from: ClusterId) -> impl Iterator<Item = (ClusterId, RoundTrip)> {
-        self.row(from).map(move |(to, Measurement { time, .. })| {
-            let back = self.pairs.get(&(to, from)).map(|back| back.time);
-            (to, back.filter(|back| back.milliseconds() > 2.0 * time.milliseconds() + MAX_ASYMMETRY).unwrap_or(time))
+        self.row(from).map(move |(to, Measurement { time, .. })| match self.pairs.get(&(to, from)) {
+            Some(back) if back.time.milliseconds() > 2.0 * time.milliseconds() + MAX_ASYMMETRY => (to, back.time),
+            Some(_) | None => (to, time),
         })
     }
 
     /// Reports whether measured times decide the order for the clients in a cluster. They do not if `location.distances`
     /// has an entry between its region and that of another cluster.
     pub fn decide_order(&self, config: &Config, from: ClusterId) -> bool {
-        let is_configured = |own| {
-            let mut others = config.clusters.iter().filter_map(|cluster| cluster.region.as_ref());
-            others.any(|other| config.location.region_distances().configured(own, other).is_some())
-        };
-        self.row(from).next().is_some() && !config.cluster(from).region.as_ref().is_some_and(is_configured)
+        let has_measurements = self.row(from).next().is_some();
+        if !has_measurements {
+            return false;
+        }
+        let Some(own_region) = &config.cluster(from).region else { return true };
+        let distances = config.location.region_distances();
+        let mut regions = config.clusters.iter().filter_map(|cluster| cluster.region.as_ref());
+        regions.all(|region| distances.configured(own_region, region).is_none())
     }
 
     /// Returns the distance rank of each cluster for the clients in `from`.
@@ -79,15 +85,26 @@ impl ClusterTimes {
         if !self.decide_order(config, from) {
             return by_distance;
         }
+
         let measured: BTreeMap<ClusterId, RoundTrip> = self.from(from).collect();
-        let distant =
-            config.clusters_with_ids().filter(|(id, _)| *id != from && by_distance[id.index()] >= OTHER_REGION);
-        let times = distant.filter_map(|(id, cluster)| {
-            let usual = || Some(USUAL_TIME_PER_KILOMETER * distances.distance(&here, cluster.region.as_ref()?)?);
-            let back = || Some(self.pairs.get(&(id, from))?.time.into());
-            Some((id, measured.get(&id).map(|time| (*time).into()).or_else(usual).or_else(back)?))
-        });
-        let by_time = ranks_by_time(&Vec::from_iter(times), config.clusters.len());
+        let mut times: Vec<(ClusterId, Duration)> = Vec::new();
+        for (id, cluster) in config.clusters_with_ids() {
+            if id == from || by_distance[id.index()] < OTHER_REGION {
+                continue;
+            }
+            if let Some(&time) = measured.get(&id) {
+                times.push((id, time.into()));
+            } else if let Some(kilometers) =
+                cluster.region.as_ref().and_then(|region| distances.distance(&here, region))
+            {
+                times.push((id, USUAL_TIME_PER_KILOMETER * kilometers));
+            } else if let Some(back) = self.pairs.get(&(id, from)) {
+                times.push((id, back.time.into()));
+            }
+        }
+
+        // Clusters in the same region keep their rank by distance, and all others get their rank by time.
+        let by_time = ranks_by_time(&times, config.clusters.len());
         by_distance.iter().zip(by_time).map(|(near, far)| if *near < OTHER_REGION { *near } else { far }).collect()
     }
 }

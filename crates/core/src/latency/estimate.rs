@@ -39,7 +39,8 @@ pub struct Measurement {
 impl Measurement {
     /// Converts a reported time with its age in seconds. Returns `None` if it is older than `lifetime`.
     pub fn reported(time: RoundTrip, age: u32, lifetime: Seconds, now: Seconds) -> Option<Measurement> {
-        Seconds::try_from(age).ok().filter(|age| *age < lifetime).map(|age| Measurement { time, confirmed: now - age })
+        let age = Seconds::try_from(age).ok()?;
+        (age < lifetime).then(|| Measurement { time, confirmed: now - age })
     }
 
     /// Returns the age in seconds for a report.
@@ -51,17 +52,21 @@ impl Measurement {
     /// clearly newer. Several instances of a cluster therefore agree on one time.
     pub fn merge(self, other: Measurement) -> Measurement {
         let (short, long) = if self.time <= other.time { (self, other) } else { (other, self) };
-        match differs_clearly(short.time, long.time) {
-            false => Measurement { time: short.time, confirmed: short.confirmed.max(long.confirmed) },
-            true if long.confirmed >= short.confirmed + RISE_DELAY / 2 => long,
-            true => short,
+        if !differs_clearly(short.time, long.time) {
+            Measurement { time: short.time, confirmed: short.confirmed.max(long.confirmed) }
+        } else if long.confirmed >= short.confirmed + RISE_DELAY / 2 {
+            long
+        } else {
+            short
         }
     }
 }
 
 /// Reports whether two times differ by more than 2 ms and 5 %, which is about half of the tolerance within a band.
-fn differs_clearly(one: RoundTrip, other: RoundTrip) -> bool {
-    one.0.abs_diff(other.0) > (one.min(other).0 / 20).max(20)
+fn differs_clearly(first: RoundTrip, second: RoundTrip) -> bool {
+    const TWO_MILLISECONDS: u16 = 20;
+    let five_percent = first.min(second).0 / 20;
+    first.0.abs_diff(second.0) > five_percent.max(TWO_MILLISECONDS)
 }
 
 /// Latest samples of one path.
@@ -89,20 +94,26 @@ impl Window {
         }
         self.samples.rotate_right(1);
         self.samples[0] = sample;
+
         let mut sorted = self.samples;
         sorted.sort_unstable();
         let count = sorted.partition_point(|sample| *sample != NO_SAMPLE);
-        let quartile = Some(sorted[(count - 1) / 4]).filter(|_| count >= MIN_SAMPLES);
+        let quartile = (count >= MIN_SAMPLES).then_some(sorted[(count - 1) / 4]);
         let time = match known {
             None => quartile?,
             Some(known) if !differs_clearly(sample, known.time) => known.time,
+            // The time falls as soon as the lower quartile is clearly shorter.
             Some(known) if sample < known.time => {
                 quartile.filter(|time| *time < known.time && differs_clearly(*time, known.time))?
             }
+            // The time rises only if all samples are clearly longer, and none has confirmed it for a while.
             Some(known) => {
                 let delay = if now - self.risen < 24 * HOUR { REPEATED_RISE_DELAY } else { RISE_DELAY };
                 let are_all_slow = count == WINDOW && sorted[0] > known.time && differs_clearly(sorted[0], known.time);
-                let time = quartile.filter(|_| are_all_slow && now - known.confirmed >= delay)?;
+                if !are_all_slow || now - known.confirmed < delay {
+                    return None;
+                }
+                let time = quartile?;
                 self.risen = now;
                 time
             }
