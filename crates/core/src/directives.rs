@@ -128,14 +128,18 @@ pub struct DirectiveChanges {
     pub exceeded_limit: bool,
 }
 
+/// Converts a time of day. `clock` is the time of day at `now`.
+fn process_seconds(time: Timestamp, now: ProcessSeconds, clock: Timestamp) -> ProcessSeconds {
+    now + time.duration_since(clock).as_secs_f64()
+}
+
 impl ScheduledDirective {
     fn new(directive: Directive, now: Moment, clock: Timestamp) -> ScheduledDirective {
         let now = now.0.as_secs_f64();
-        let convert = |time: Timestamp| now + time.duration_since(clock).as_secs_f64();
         // Without a start time, the directive has always been active, and its drain is not gradual.
-        let from = directive.from.map_or(f64::NEG_INFINITY, convert);
+        let from = directive.from.map_or(f64::NEG_INFINITY, |time| process_seconds(time, now, clock));
         let from = if directive.has_started { from.min(now) } else { from };
-        let until = directive.until.map(convert);
+        let until = directive.until.map(|time| process_seconds(time, now, clock));
         ScheduledDirective { from, until, directive }
     }
 
@@ -154,17 +158,18 @@ impl ScheduledDirective {
         if now < self.from {
             return (DirectivePhase::Scheduled, Some(self.from));
         }
-        let (over, is_undrain) = match self.directive.action {
-            DirectiveAction::Drain { duration } => (duration.as_secs_f64(), false),
-            DirectiveAction::Undrain { duration } => (duration.as_secs_f64(), true),
-            DirectiveAction::ForceUp => (0.0, false),
+        let duration = match self.directive.action {
+            DirectiveAction::Drain { duration } | DirectiveAction::Undrain { duration } => duration.as_secs_f64(),
+            DirectiveAction::ForceUp => 0.0,
         };
+        let is_undrain = matches!(self.directive.action, DirectiveAction::Undrain { .. });
         let elapsed = now - self.from;
-        if elapsed < over {
-            let step = (over / f64::from(SHIFT_STEPS)).max(MIN_STEP_INTERVAL.as_secs_f64());
-            let next = (now + step).min(self.from + over).min(self.until.unwrap_or(f64::INFINITY));
-            let progress = (elapsed / over * 255.0) as u8;
-            return (DirectivePhase::Shifting(if is_undrain { u8::MAX - progress } else { progress }), Some(next));
+        if elapsed < duration {
+            let step = (duration / f64::from(SHIFT_STEPS)).max(MIN_STEP_INTERVAL.as_secs_f64());
+            let next = (now + step).min(self.from + duration).min(self.until.unwrap_or(f64::INFINITY));
+            let progress = (elapsed / duration * 255.0) as u8;
+            let shifted_share = if is_undrain { u8::MAX - progress } else { progress };
+            return (DirectivePhase::Shifting(shifted_share), Some(next));
         }
         if is_undrain { (DirectivePhase::Over, None) } else { (DirectivePhase::Active, self.until) }
     }
@@ -224,27 +229,32 @@ impl DirectiveTracker {
     /// Applies an update of a cluster's directives. `clock` is the current time of day.
     pub fn apply(&mut self, cluster: ClusterId, update: Update, now: Moment, clock: Timestamp) -> DirectiveChanges {
         let scheduled = self.scheduled.entry(cluster).or_default();
-        let mut exceeded_limit = false;
-        let mut store = |scheduled: &mut BTreeMap<ObjectKey, ScheduledDirective>, object: Object| {
-            let key = object.key();
-            let Object::Directive(_, directive) = object else { return };
-            if scheduled.len() >= MAX_DIRECTIVES_PER_CLUSTER && !scheduled.contains_key(&key) {
-                exceeded_limit = true;
-                return;
+        let objects = match update {
+            Update::Apply(object) => vec![object],
+            Update::Delete(_, key) => {
+                scheduled.remove(&key);
+                Vec::new()
             }
-            // An unchanged directive keeps its converted times, so that a change of the system clock does not
-            // shift its start and end.
-            let unchanged = scheduled.remove(&key).filter(|known| known.directive == directive);
-            let stored = unchanged.unwrap_or_else(|| ScheduledDirective::new(directive, now, clock));
-            scheduled.insert(key, stored);
-        };
-        match update {
-            Update::Apply(object) => store(scheduled, object),
-            Update::Delete(_, key) => drop(scheduled.remove(&key)),
             Update::Reset { objects, keep, .. } => {
                 let listed: HashSet<ObjectKey> = objects.iter().map(Object::key).chain(keep).collect();
                 scheduled.retain(|key, _| listed.contains(key));
-                objects.into_iter().for_each(|object| store(scheduled, object));
+                objects
+            }
+        };
+
+        let mut exceeded_limit = false;
+        for object in objects {
+            let key = object.key();
+            let Object::Directive(_, directive) = object else { continue };
+            if scheduled.len() >= MAX_DIRECTIVES_PER_CLUSTER && !scheduled.contains_key(&key) {
+                exceeded_limit = true;
+                continue;
+            }
+            // An unchanged directive keeps its converted times, so that a change of the system clock does not
+            // shift its start and end.
+            let is_unchanged = scheduled.get(&key).is_some_and(|known| known.directive == directive);
+            if !is_unchanged {
+                scheduled.insert(key, ScheduledDirective::new(directive, now, clock));
             }
         }
         DirectiveChanges { exceeded_limit, ..self.recompute(now) }
@@ -273,11 +283,9 @@ impl DirectiveTracker {
         if self.effects.is_empty() {
             return DirectiveEffect::default();
         }
-        let own = self.effect(&LoadSubject::Service(cluster, service.clone()));
-        DirectiveEffect {
-            shifted_share: own.shifted_share,
-            ..own.combined_with(self.effect(&LoadSubject::Cluster(cluster)))
-        }
+        let of_service = self.effect(&LoadSubject::Service(cluster, service.clone()));
+        let of_cluster = self.effect(&LoadSubject::Cluster(cluster));
+        DirectiveEffect { shifted_share: of_service.shifted_share, ..of_service.combined_with(of_cluster) }
     }
 
     /// Returns the effect of operators' instructions, such as a drain, on one cluster's part of a service or host name. If
@@ -291,11 +299,10 @@ impl DirectiveTracker {
         if self.effects.is_empty() {
             return DirectiveEffect::default();
         }
-        let of = |key: FederatedKey| self.effect(&LoadSubject::Service(backend.cluster, key));
-        match backend.routed_services() {
-            [only] => of(key.clone()).combined_with(of(only.clone().into())),
-            _ => of(key.clone()),
-        }
+        let of_name = self.effect(&LoadSubject::Service(backend.cluster, key.clone()));
+        let [only_service] = backend.routed_services() else { return of_name };
+        let of_service = self.effect(&LoadSubject::Service(backend.cluster, only_service.clone().into()));
+        of_name.combined_with(of_service)
     }
 
     /// Returns the effect of the directives that name `subject` itself. For a service, cluster-wide ones are not included.
@@ -309,23 +316,30 @@ impl DirectiveTracker {
         if self.effects.is_empty() {
             return None;
         }
-        let effect = if service.profile.is_some() { Self::backend_effect } else { Self::name_effect };
-        let all: Vec<DirectiveEffect> =
-            service.backends.iter().map(|backend| effect(self, &service.key, backend)).collect();
-        if all.iter().all(|effect| *effect == DirectiveEffect::default()) {
+        let mut effects = Vec::with_capacity(service.backends.len());
+        for backend in &service.backends {
+            // Only a name with a profile can be in a candidate set.
+            if service.profile.is_some() {
+                effects.push(self.backend_effect(&service.key, backend));
+            } else {
+                effects.push(self.name_effect(&service.key, backend));
+            }
+        }
+        if effects.iter().all(|effect| *effect == DirectiveEffect::default()) {
             return None;
         }
+
         // Fail open: without another backend, drained ones are returned, but only for a short TTL.
-        let ready = || service.backends.iter().zip(&all).filter(|(backend, _)| backend.ready);
-        let fails_open = ready().next().is_some() && ready().all(|(_, effect)| effect.drained);
+        let mut ready = service.backends.iter().zip(&effects).filter(|(backend, _)| backend.ready).peekable();
+        let fails_open = ready.peek().is_some() && ready.all(|(_, effect)| effect.drained);
         let mut service = service.clone();
-        for (backend, effect) in service.backends.iter_mut().zip(all) {
+        for (backend, effect) in service.backends.iter_mut().zip(effects) {
             backend.drain_share = effect.shifted_share;
             if effect.drained {
                 backend.overrides.weight = Some(0);
             }
             if effect.short_ttl || fails_open {
-                backend.max_ttl = Some(backend.max_ttl.map_or(MIN_TTL, |most| most.min(MIN_TTL)));
+                backend.max_ttl = Some(backend.max_ttl.map_or(MIN_TTL, |ttl| ttl.min(MIN_TTL)));
             }
         }
         Some(service)
@@ -350,9 +364,15 @@ impl DirectiveTracker {
 
     /// Returns a hash of a cluster's directives that is equal in all instances; `None` if it has no directives.
     pub fn digest(&self, cluster: ClusterId) -> Option<u32> {
-        let all = self.directives(cluster).map(|(key, own)| (key, &own.service, own.action, own.from, own.until));
-        let all = Some(Vec::from_iter(all)).filter(|all| !all.is_empty())?;
-        Some(SipHasher::new().hash(&postcard::to_allocvec(&all).expect("directives can be encoded")) as u32)
+        let fields: Vec<_> = self
+            .directives(cluster)
+            .map(|(key, directive)| (key, &directive.service, directive.action, directive.from, directive.until))
+            .collect();
+        if fields.is_empty() {
+            return None;
+        }
+        let encoded = postcard::to_allocvec(&fields).expect("directives can be encoded");
+        Some(SipHasher::new().hash(&encoded) as u32)
     }
 
     /// Returns all directives with their phases, sorted by cluster and name.
@@ -361,13 +381,11 @@ impl DirectiveTracker {
         let mut clusters: Vec<_> = self.scheduled.iter().collect();
         clusters.sort_by_key(|(cluster, _)| **cluster);
         let mut all = Vec::new();
-        for (cluster, scheduled) in clusters {
-            all.extend(scheduled.iter().map(|(key, scheduled)| TrackedDirective {
-                cluster: *cluster,
-                key,
-                directive: &scheduled.directive,
-                phase: scheduled.phase(now).0,
-            }));
+        for (&cluster, directives) in clusters {
+            for (key, scheduled) in directives {
+                let (phase, _) = scheduled.phase(now);
+                all.push(TrackedDirective { cluster, key, directive: &scheduled.directive, phase });
+            }
         }
         all
     }
@@ -377,9 +395,8 @@ impl DirectiveTracker {
         let now = now.0.as_secs_f64();
         let mut effects: HashMap<LoadSubject, DirectiveEffect> = HashMap::new();
         self.next = None;
-        let mut changes = DirectiveChanges::default();
-        for (cluster, scheduled) in &self.scheduled {
-            for scheduled in scheduled.values() {
+        for (cluster, directives) in &self.scheduled {
+            for scheduled in directives.values() {
                 let (effect, next) = scheduled.effect(now, self.lead_time);
                 self.next = [self.next, next].into_iter().flatten().reduce(f64::min);
                 if effect != DirectiveEffect::default() {
@@ -390,17 +407,21 @@ impl DirectiveTracker {
         }
         self.has_drains =
             effects.iter().any(|(subject, effect)| effect.drained && matches!(subject, LoadSubject::Service(..)));
-        let before = std::mem::replace(&mut self.effects, effects);
-        let subjects: BTreeSet<&LoadSubject> = before.keys().chain(self.effects.keys()).collect();
+
+        let previous = std::mem::replace(&mut self.effects, effects);
+        let subjects: BTreeSet<&LoadSubject> = previous.keys().chain(self.effects.keys()).collect();
+        let mut changes = DirectiveChanges::default();
         for subject in subjects {
-            let [before, after] = [&before, &self.effects].map(|all| all.get(subject).copied().unwrap_or_default());
+            let before = previous.get(subject).copied().unwrap_or_default();
+            let after = self.effect(subject);
             match subject {
                 LoadSubject::Cluster(cluster) => {
                     changes.has_forced_cluster |= before.forced_up != after.forced_up;
                     if before.shifted_share != after.shifted_share {
                         changes.shifted_clusters.push(*cluster);
                     }
-                    if before != (DirectiveEffect { shifted_share: before.shifted_share, ..after }) {
+                    let after_without_shift = DirectiveEffect { shifted_share: before.shifted_share, ..after };
+                    if before != after_without_shift {
                         changes.changed_subjects.push(subject.clone());
                     }
                 }

@@ -71,9 +71,18 @@ impl NameState {
 impl TrafficEvent {
     /// Returns an event without names.
     pub fn new(time: Timestamp, cluster: Label, is_recovery: bool, cause: &str) -> TrafficEvent {
-        let (is_standby, probe_error, names, examples, down, object) = Default::default();
-        let cause = cause.to_owned();
-        TrafficEvent { time, cluster, is_recovery, is_standby, cause, probe_error, names, examples, down, object }
+        TrafficEvent {
+            time,
+            cluster,
+            is_recovery,
+            is_standby: false,
+            cause: cause.to_owned(),
+            probe_error: None,
+            names: 0,
+            examples: Vec::new(),
+            down: 0,
+            object: None,
+        }
     }
 
     pub fn lists_all_names(&self) -> bool {
@@ -82,9 +91,10 @@ impl TrafficEvent {
 
     /// Returns the event's sentence without its subject, the cluster: "stops serving shop/cart: no ready pod".
     pub fn predicate(&self) -> String {
-        let names = match self.lists_all_names() && self.names <= MAX_LISTED_NAMES {
-            true => Vec::from_iter(self.examples.iter().map(ToString::to_string)).join(", "),
-            false => count_of(self.names, "name"),
+        let names = if self.lists_all_names() && self.names <= MAX_LISTED_NAMES {
+            Vec::from_iter(self.examples.iter().map(ToString::to_string)).join(", ")
+        } else {
+            count_of(self.names, "name")
         };
         let verb = if self.is_recovery { "starts" } else { "stops" };
         let role = if self.is_standby { " as a standby" } else { "" };

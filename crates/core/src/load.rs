@@ -179,11 +179,12 @@ impl LoadStates {
     }
 
     fn subjects(&self) -> impl Iterator<Item = LoadSubject> {
-        let of_service = |(key, all): (&FederatedKey, &Vec<(ClusterId, LoadState)>)| {
-            let subjects = all.iter().map(|(id, _)| LoadSubject::Service(*id, key.clone()));
-            subjects.collect::<Vec<_>>()
-        };
-        self.clusters.keys().map(|id| LoadSubject::Cluster(*id)).chain(self.services.iter().flat_map(of_service))
+        let clusters = self.clusters.keys().map(|id| LoadSubject::Cluster(*id));
+        let services = self
+            .services
+            .iter()
+            .flat_map(|(key, states)| states.iter().map(|(id, _)| LoadSubject::Service(*id, key.clone())));
+        clusters.chain(services)
     }
 
     fn get_service(&self, cluster: ClusterId, key: &FederatedKey) -> Option<&LoadState> {
@@ -201,8 +202,8 @@ impl LoadStates {
         match subject {
             LoadSubject::Cluster(id) => self.clusters.get_mut(id),
             LoadSubject::Service(id, key) => {
-                let all = self.services.get_mut(key)?;
-                all.iter_mut().find(|(other, _)| other == id).map(|(_, state)| state)
+                let states = self.services.get_mut(key)?;
+                states.iter_mut().find(|(cluster, _)| cluster == id).map(|(_, state)| state)
             }
         }
     }
@@ -212,23 +213,28 @@ impl LoadStates {
         match subject {
             LoadSubject::Cluster(id) => self.clusters.entry(*id).or_default(),
             LoadSubject::Service(id, key) => {
-                let all = self.services.entry(key.clone()).or_default();
-                let at = all.iter().position(|(other, _)| other == id).unwrap_or_else(|| {
-                    all.push((*id, LoadState::default()));
-                    all.len() - 1
-                });
-                &mut all[at].1
+                let states = self.services.entry(key.clone()).or_default();
+                let index = match states.iter().position(|(cluster, _)| cluster == id) {
+                    Some(index) => index,
+                    None => {
+                        states.push((*id, LoadState::default()));
+                        states.len() - 1
+                    }
+                };
+                &mut states[index].1
             }
         }
     }
 
     fn remove(&mut self, subject: &LoadSubject) {
         match subject {
-            LoadSubject::Cluster(id) => drop(self.clusters.remove(id)),
+            LoadSubject::Cluster(id) => {
+                self.clusters.remove(id);
+            }
             LoadSubject::Service(id, key) => {
-                let Some(all) = self.services.get_mut(key) else { return };
-                all.retain(|(other, _)| other != id);
-                if all.is_empty() {
+                let Some(states) = self.services.get_mut(key) else { return };
+                states.retain(|(cluster, _)| cluster != id);
+                if states.is_empty() {
                     self.services.remove(key);
                 }
             }
@@ -236,11 +242,11 @@ impl LoadStates {
     }
 
     fn into_subjects(self) -> impl Iterator<Item = (LoadSubject, LoadState)> {
-        let of_service = |(key, all): (FederatedKey, Vec<(ClusterId, LoadState)>)| {
-            all.into_iter().map(move |(id, state)| (LoadSubject::Service(id, key.clone()), state))
-        };
         let clusters = self.clusters.into_iter().map(|(id, state)| (LoadSubject::Cluster(id), state));
-        clusters.chain(self.services.into_iter().flat_map(of_service))
+        let services = self.services.into_iter().flat_map(|(key, states)| {
+            states.into_iter().map(move |(id, state)| (LoadSubject::Service(id, key.clone()), state))
+        });
+        clusters.chain(services)
     }
 }
 
@@ -259,7 +265,9 @@ impl LoadTracker {
                 LoadSubject::Service(id, key) => new(id).map(|id| LoadSubject::Service(id, key)),
             };
             let Some(subject) = subject else { continue };
-            loads.due.extend(state.due.map(|at| (at, subject.clone())));
+            if let Some(at) = state.due {
+                loads.due.insert((at, subject.clone()));
+            }
             loads.counts.add(state.shedding());
             *loads.states.entry(&subject) = state;
         }
@@ -341,16 +349,19 @@ impl LoadTracker {
         self.rules = SheddingRules { max_step: ALL_ANSWERS, step_divisor: 1, ..usual };
         let mut subjects: Vec<LoadSubject> = self.states.subjects().collect();
         subjects.sort();
-        subjects.retain(|subject| {
-            let before = self.shedding(subject);
-            if let Some(state) = self.states.get_mut(subject) {
+        let mut changed = Vec::new();
+        for subject in subjects {
+            let before = self.shedding(&subject);
+            if let Some(state) = self.states.get_mut(&subject) {
                 state.fixed_until = now;
             }
-            self.advance(subject, now);
-            self.shedding(subject) != before
-        });
+            self.advance(&subject, now);
+            if self.shedding(&subject) != before {
+                changed.push(subject);
+            }
+        }
         self.rules = usual;
-        subjects
+        changed
     }
 
     fn advance(&mut self, subject: &LoadSubject, now: Moment) {
@@ -378,9 +389,10 @@ impl LoadState {
     }
 
     fn published(&self, now: Moment) -> Option<(Load, LoadSource)> {
-        let object = self.object.filter(|(_, until)| *until > now);
-        let object = object.map(|(load, until)| (load, LoadSource::Object { until }));
-        object.or(self.annotation.map(|load| (load, LoadSource::Annotation)))
+        match self.object {
+            Some((load, until)) if until > now => Some((load, LoadSource::Object { until })),
+            Some(_) | None => self.annotation.map(|load| (load, LoadSource::Annotation)),
+        }
     }
 
     fn shedding(&self) -> Shedding {
@@ -393,11 +405,12 @@ impl LoadState {
             self.object = None;
         }
         let load = self.load(now).map_or(0, Load::ten_thousandths);
-        self.at_capacity = load >= SHED_ALL || self.at_capacity && load > rules.recovered_at;
+        self.at_capacity = load >= SHED_ALL || (self.at_capacity && load > rules.recovered_at);
         let target = target_fraction(load);
         if self.fraction != target && self.fixed_until <= now {
             let distance = self.fraction.abs_diff(target);
             let step = (distance / rules.step_divisor).clamp(MIN_STEP.min(distance), rules.max_step.max(1));
+            // The fraction moves by `step` towards the target, but not beyond it.
             self.fraction = target.clamp(self.fraction.saturating_sub(step), self.fraction.saturating_add(step));
             self.fixed_until = now + rules.ttl;
         }
@@ -405,9 +418,10 @@ impl LoadState {
 
     fn next_deadline(&self, now: Moment) -> Option<Moment> {
         let load = self.load(now).map_or(0, Load::ten_thousandths);
-        let moves =
-            (self.fraction != target_fraction(load)).then(|| self.fixed_until.max(now + Duration::from_millis(1)));
-        moves.into_iter().chain(self.object.map(|(_, until)| until)).min()
+        let is_moving = self.fraction != target_fraction(load);
+        let next_step = is_moving.then(|| self.fixed_until.max(now + Duration::from_millis(1)));
+        let expiry = self.object.map(|(_, until)| until);
+        [next_step, expiry].into_iter().flatten().min()
     }
 
     fn is_idle(&self) -> bool {

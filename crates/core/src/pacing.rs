@@ -32,25 +32,25 @@ pub fn paced<I: IntoIterator>(items: I) -> impl Iterator<Item = I::Item> {
 /// Sorts like `sort_unstable_by`, and regularly yields the core to other threads.
 pub fn sort_paced<T>(items: &mut [T], mut order: impl FnMut(&T, &T) -> cmp::Ordering) {
     let mut steps = StepCounter::default();
-    items.sort_unstable_by(|one, other| {
+    items.sort_unstable_by(|left, right| {
         steps.take();
-        order(one, other)
+        order(left, right)
     });
 }
 
 /// Removes duplicates like `dedup`, and regularly yields the core to other threads.
 pub fn dedup_paced<T: PartialEq>(items: &mut Vec<T>) {
     let mut steps = StepCounter::default();
-    items.dedup_by(|one, other| {
+    items.dedup_by(|item, previous| {
         steps.take();
-        one == other
+        item == previous
     });
 }
 
 /// Returns the items sorted and without duplicates, and regularly yields the core to other threads.
 pub fn sorted_unique_paced<T: Ord>(mut items: Vec<T>) -> Vec<T> {
     // Keys from a list of an API server are already in this order.
-    if !paced(&items).is_sorted_by(|one, other| one < other) {
+    if !paced(&items).is_sorted_by(|item, next| item < next) {
         sort_paced(&mut items, Ord::cmp);
         dedup_paced(&mut items);
     }
