@@ -118,27 +118,8 @@ impl Responder {
 
     /// Creates a responder for batches of up to `slots` queries.
     pub fn with_slots(seed: u64, slots: usize) -> Responder {
-        let placeholder = Client {
-            address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-            policy: ViewRule::Fixed(View::External).into(),
-            transport: Transport::Udp,
-            keepalive: 0,
-        };
-        let new_slot = || QuerySlot {
-            plain: PlainQuery::new(),
-            length: 0,
-            stage: ReadStage::Received,
-            zone_label: 0,
-            full_path_only: false,
-            zone: ZoneIndex::default(),
-            hash: NameHash::default(),
-            service: NamePart::default(),
-            lookup_progress: None,
-            subnet: None,
-            client: placeholder,
-        };
         Responder {
-            slots: (0..slots).map(|_| new_slot()).collect(),
+            slots: (0..slots).map(|_| QuerySlot::new()).collect(),
             query: Question::new(),
             request: RequestHeader::default(),
             scratch: Scratch::new(),
@@ -157,7 +138,9 @@ impl Responder {
     /// Disables the fast path, so that tests can compare its answers with those of the full path.
     #[doc(hidden)]
     pub fn full_path_only(mut self) -> Responder {
-        self.slots.iter_mut().for_each(|slot| slot.full_path_only = true);
+        for slot in &mut self.slots {
+            slot.full_path_only = true;
+        }
         self
     }
 
@@ -232,15 +215,21 @@ impl Responder {
                 let has_valid_cookie = self.finish_cookie(index, table, cookie, buffer, length);
                 return ResponseAction::send(length, RcodeClass::NoError, View::External, has_valid_cookie);
             }
+
             let view = table.view(policy.view, address, slot.plain.subnet().is_some());
-            let client_context = || table.client_context(view, || slot.client_address());
-            if let Some((length, rcode)) =
-                slot.fast_answer(zone).answer(table, client_context, entry, buffer, &mut self.random)
-            {
+            if let Some((length, rcode)) = slot.fast_answer(zone).answer(
+                table,
+                || table.client_context(view, || slot.client_address()),
+                entry,
+                buffer,
+                &mut self.random,
+            ) {
                 let has_valid_cookie = self.finish_cookie(index, table, cookie, buffer, length);
                 return ResponseAction::send(length, rcode, view, has_valid_cookie);
             }
         }
+
+        // The other cases of the fast path are functions of their own, so that the code above keeps its registers.
         cold_path();
         if let Some(entry) = entry
             && entry.is_behind_gateways()
@@ -288,6 +277,7 @@ impl Responder {
         if view != View::External || slot.plain.qtype == rtype::SRV || !table.is_unimpaired() {
             return None;
         }
+
         // The full path only draws for a positive answer, and both paths must use the same random numbers.
         let mut random = self.random.clone();
         let entry = entry.draw_share_entry(&mut random);
@@ -325,13 +315,17 @@ impl Responder {
         if !entry.has_uniform_gateways() {
             return if entry.has_share_entries() { self.answer_share(index, table, entry, buffer) } else { None };
         }
+
         let cookie = slot.cookie(buffer);
         let Client { address, policy, .. } = &slot.client;
         let view = table.view(policy.view, address, slot.plain.subnet().is_some());
-        let client_context = || table.client_context(view, || slot.client_address());
-        let answer = slot.fast_answer(zone);
-        let random = &mut self.random;
-        let (length, rcode) = answer.answer_gateways(table, client_context, entry, buffer, random)?;
+        let (length, rcode) = slot.fast_answer(zone).answer_gateways(
+            table,
+            || table.client_context(view, || slot.client_address()),
+            entry,
+            buffer,
+            &mut self.random,
+        )?;
         let has_valid_cookie = self.finish_cookie(index, table, cookie, buffer, length);
         Some(ResponseAction::send(length, rcode, view, has_valid_cookie))
     }
@@ -417,6 +411,28 @@ impl Responder {
 }
 
 impl QuerySlot {
+    fn new() -> QuerySlot {
+        let placeholder = Client {
+            address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+            policy: ViewRule::Fixed(View::External).into(),
+            transport: Transport::Udp,
+            keepalive: 0,
+        };
+        QuerySlot {
+            plain: PlainQuery::new(),
+            length: 0,
+            stage: ReadStage::Received,
+            zone_label: 0,
+            full_path_only: false,
+            zone: ZoneIndex::default(),
+            hash: NameHash::default(),
+            service: NamePart::default(),
+            lookup_progress: None,
+            subnet: None,
+            client: placeholder,
+        }
+    }
+
     /// Sets the client of the next query.
     // Separate from `read`: a client that is passed as an argument would first be built in memory and then copied.
     #[inline(always)]
@@ -434,10 +450,13 @@ impl QuerySlot {
     #[inline(always)]
     pub fn read(&mut self, table: &PinnedTable<'_>, buffer: &[u8], length: usize) {
         // Messages have at most 65,535 octets on every transport.
-        (self.length, self.stage, self.lookup_progress) = (length as u16, ReadStage::Received, None);
+        self.length = length as u16;
+        self.stage = ReadStage::Received;
+        self.lookup_progress = None;
         if self.full_path_only {
             return;
         }
+
         let found = self.plain.read(
             buffer,
             length,
@@ -448,6 +467,7 @@ impl QuerySlot {
             cold_path();
             return;
         };
+
         self.service = match front.labels {
             2 => front.last_two,
             _ if zone.has_hosts() => front.all(),
@@ -455,12 +475,14 @@ impl QuerySlot {
             _ => front.last_two,
         };
         self.hash = table.hash_name(zone, self.plain.part(self.service));
-        (self.zone, self.zone_label) = (index, zone.label());
+        self.zone = index;
+        self.zone_label = zone.label();
         self.stage = ReadStage::Parsed;
         let needs_full_path = table.needs_full_path() || self.client.transport != Transport::Udp;
         if !needs_full_path && fast_path::is_eligible(&self.plain, front.labels, zone) {
             self.stage = if zone.keys.is_some() { ReadStage::SignedFastPath } else { ReadStage::FastPath };
         }
+
         self.set_subnet();
         if let Some(lookup_progress) = table.prefetch_location(|| self.client_address()) {
             self.lookup_progress = Some(lookup_progress);
@@ -477,8 +499,10 @@ impl QuerySlot {
     /// Returns the EDNS data for the response. It has a client subnet only if the listener uses it.
     fn response_edns(&self) -> Option<wire::Edns> {
         let mut edns = self.plain.edns;
-        if !self.client.policy.client_subnet {
-            edns.iter_mut().for_each(|edns| edns.subnet = None);
+        if !self.client.policy.client_subnet
+            && let Some(edns) = &mut edns
+        {
+            edns.subnet = None;
         }
         edns
     }

@@ -13,7 +13,7 @@ use crate::random::Random;
 use crate::routing::{
     Band, CandidateRole, CandidateRoles, Omission, Scratch, ServiceView, Step, TieBreaker, VisibleCandidate,
 };
-use crate::table::entry::{CandidateEntry, flag, routing_flag};
+use crate::table::entry::{flag, routing_flag};
 use crate::table::{ClientContext, PinnedTable, ServiceEntry, StaticMatch, Zone, ZoneNode};
 
 /// One cluster that has the service (a candidate for answers), with its role in the answers to one client.
@@ -64,6 +64,23 @@ pub struct CandidateView {
     pub unresponsive: bool,
 }
 
+impl CandidateView {
+    fn new(entry: ServiceEntry<'_>, visible: &VisibleCandidate) -> CandidateView {
+        CandidateView {
+            band: visible.state.band,
+            step: visible.state.rank().step(),
+            group: visible.group,
+            has_share: visible.has_share,
+            weight: visible.weight,
+            addresses: entry.ip_addresses(visible.addresses).collect(),
+            aliases: aliases(entry, visible),
+            down: [visible.state.down.ipv4, visible.state.down.ipv6],
+            suspect: visible.is_suspect(),
+            unresponsive: visible.unresponsive,
+        }
+    }
+}
+
 /// Service as it exists in the client's view.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceExplanation {
@@ -96,12 +113,11 @@ pub fn has_service_name(
     client_context: ClientContext<'_>,
 ) -> bool {
     let apex_labels = zone.label_count();
-    let (labels, has_names_below) = match zone.has_hosts() {
-        true => {
-            let labels = HostTree { table, zone, client_context, query }.host_labels();
-            (labels, table.has_names_below(zone, query.name(), client_context))
-        }
-        false => (apex_labels + 2, table.has_namespace(zone, query.prefix(apex_labels), client_context)),
+    let (labels, has_names_below) = if zone.has_hosts() {
+        let labels = HostTree { table, zone, client_context, query }.host_labels();
+        (labels, table.has_names_below(zone, query.name(), client_context))
+    } else {
+        (apex_labels + 2, table.has_namespace(zone, query.prefix(apex_labels), client_context))
     };
     if has_names_below || query.label_count() < labels {
         return has_names_below;
@@ -128,16 +144,17 @@ pub fn explain_service(
     let (key, entry, is_replaced) = find_entry(table, query, zone, client_context)?;
     let service_view = ServiceView::new(table, entry, zone, client_context);
     let mut scratch = Scratch::new();
-    let mut candidates = Vec::new();
-    service_view.gather_with(&mut scratch, || u8::MAX, |candidate, index| candidates.push((candidate, index)));
+    let mut gathered = Vec::new();
+    service_view.gather_with(&mut scratch, || u8::MAX, |candidate, index| gathered.push((candidate, index)));
     let roles = CandidateRoles::new(&service_view, &scratch);
     let is_static = match zone.search_static(query, false) {
         StaticMatch::Exact(node) => node.replaces_service(),
         StaticMatch::ZoneCut { .. } | StaticMatch::Dname { .. } => true,
         StaticMatch::ClosestEncloser { .. } => is_replaced,
     };
-    let families = scratch.summary.families(zone.policy.families);
-    let candidate = |(candidate, index): (CandidateEntry, Result<usize, Omission>)| {
+
+    let mut candidates = Vec::new();
+    for (candidate, index) in gathered {
         let cluster = candidate.cluster();
         let cluster_state = &table.cluster_states()[cluster.index()];
         let visible = index.map(|index| &scratch.candidates[index]);
@@ -146,7 +163,7 @@ pub fn explain_service(
             Ok(visible) => roles.of(visible),
             Err(reason) => CandidateRole::omitted(reason),
         };
-        CandidateExplanation {
+        candidates.push(CandidateExplanation {
             cluster,
             name: cluster_state.name.to_string(),
             headless: candidate.has(flag::HEADLESS),
@@ -158,30 +175,21 @@ pub fn explain_service(
             mass_unready: cluster_state.is_mass_unready(),
             is_last_resort: candidate.has_routing_flag(routing_flag::LAST_RESORT),
             distance: client_context.proximities()[cluster.index()].distance,
-            view: visible.ok().map(|visible| CandidateView {
-                band: visible.state.band,
-                step: visible.state.rank().step(),
-                group: visible.group,
-                has_share: visible.has_share,
-                weight: visible.weight,
-                addresses: entry.ip_addresses(visible.addresses).collect(),
-                aliases: aliases(entry, visible),
-                down: [visible.state.down.ipv4, visible.state.down.ipv6],
-                suspect: visible.is_suspect(),
-                unresponsive: visible.unresponsive,
-            }),
-        }
-    };
+            view: visible.ok().map(|visible| CandidateView::new(entry, visible)),
+        });
+    }
+
+    let (has_ipv4, has_ipv6) = scratch.summary.families(zone.policy.families);
     Some(ServiceExplanation {
         is_static,
         name: key.as_service().map_or_else(|| key.to_string(), |key| format!("{}.{}", key.name, key.namespace)),
         key,
         ttl: service_view.ttl,
-        families: [families.0, families.1],
+        families: [has_ipv4, has_ipv6],
         withholds_ipv6: scratch.summary.withholds_ipv6(zone.policy.families),
         clients_entry: entry.client_rule(client_context.selectors()).map(|(position, _)| position),
         scope: client_context.scope_for(entry),
-        candidates: candidates.into_iter().map(candidate).collect(),
+        candidates,
     })
 }
 
@@ -193,26 +201,33 @@ fn find_entry<'a>(
     zone: &'a Zone,
     client_context: ClientContext<'a>,
 ) -> Option<(FederatedKey, ServiceEntry<'a>, bool)> {
-    let entry_at = |labels| {
-        let name = query.part(labels, zone.label_count());
-        let entry = table.service(table.hash_name(zone, name), zone, name)?.complete();
-        Some((zone.service_key(name)?, entry, false))
-    };
-    if !zone.has_hosts() {
+    let labels = if zone.has_hosts() {
+        let tree = HostTree { table, zone, client_context, query };
+        if let Some(found) = find_visible_host(tree) {
+            return Some(found);
+        }
+        // An entry that only other views have explains why the name does not exist.
+        tree.host_labels()
+    } else {
         let labels = zone.label_count() + 2;
-        let is_service = zone.has_services() && !table.refuses(zone, client_context) && query.label_count() >= labels;
-        return if is_service { entry_at(labels) } else { None };
-    }
-    let tree = HostTree { table, zone, client_context, query };
-    let found = tree.find(tree.host_labels());
-    let visible = found.and_then(|node| {
-        let entry = node.entry?;
-        let prefix = if node.is_wildcard { &b"\x01*"[..] } else { &[] };
-        let key = zone.service_key(&[prefix, query.part(node.labels, zone.label_count())].concat())?;
-        Some((key, entry, node.static_node.is_some_and(ZoneNode::replaces_service)))
-    });
-    // An entry that only other views have explains why the name does not exist.
-    visible.or_else(|| entry_at(tree.host_labels()))
+        if !zone.has_services() || table.refuses(zone, client_context) || query.label_count() < labels {
+            return None;
+        }
+        labels
+    };
+    let name = query.part(labels, zone.label_count());
+    let entry = table.service(table.hash_name(zone, name), zone, name)?.complete();
+    Some((zone.service_key(name)?, entry, false))
+}
+
+/// Returns the same as [`find_entry`] for a host name or wildcard that exists in the client's view.
+fn find_visible_host<'a>(tree: HostTree<'a, '_, '_>) -> Option<(FederatedKey, ServiceEntry<'a>, bool)> {
+    let HostTree { zone, query, .. } = tree;
+    let node = tree.find(tree.host_labels())?;
+    let entry = node.entry?;
+    let prefix = if node.is_wildcard { &b"\x01*"[..] } else { &[] };
+    let key = zone.service_key(&[prefix, query.part(node.labels, zone.label_count())].concat())?;
+    Some((key, entry, node.static_node.is_some_and(ZoneNode::replaces_service)))
 }
 
 /// Returns the host names of a candidate's load balancers, as text with a final dot.

@@ -112,12 +112,11 @@ impl FastAnswer<'_> {
         let FastAnswer { plain, zone, use_subnet, service } = self;
         let Some(entry) = entry else {
             let may_exist = table.has_unsynced_clusters() || zone.has_synthesized_names();
-            let length = if may_exist {
-                None
-            } else {
-                write_negative(plain, use_subnet, service.end(), zone, RcodeClass::NxDomain, buffer)
-            };
-            return length.map(|length| (length, RcodeClass::NxDomain));
+            if may_exist {
+                return None;
+            }
+            let length = write_negative(plain, use_subnet, service.end(), zone, RcodeClass::NxDomain, buffer)?;
+            return Some((length, RcodeClass::NxDomain));
         };
         if entry.is_uniform() && has_active_group(table, entry) {
             self.answer_uniform(table, client_context, entry, buffer, random)
@@ -154,6 +153,7 @@ impl FastAnswer<'_> {
                 return length.map(|length| (length, RcodeClass::NoData));
             }
         };
+
         let client_context = client_context();
         let view = ServiceView::of_compact(table, entry, zone, client_context);
         let mut ranked = [RankedAddress::default(); MAX_UNIFORM_CANDIDATES];
@@ -174,6 +174,7 @@ impl FastAnswer<'_> {
                 (addresses.len() * A_RECORD, [addresses.len() as u16, 0, 0])
             }
         };
+
         let end = question_end + length;
         Some((
             finish(plain, use_subnet, RcodeClass::NoError, counts, client_context.scope(), buffer, end),

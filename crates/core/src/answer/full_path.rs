@@ -51,6 +51,7 @@ impl Responder {
         if let Err(reason) = wire::parse(&buffer[..usize::from(slot.length)], query, request) {
             return ResponseAction::Drop(reason);
         }
+
         let (zone, hash) = if slot.stage == ReadStage::Received {
             slot.plain.edns = request.edns;
             slot.set_subnet();
@@ -62,6 +63,7 @@ impl Responder {
             // The hash is only valid in this zone, and a DS query for its apex is answered from the zone above.
             (Some(slot.zone), (query.qtype != rtype::DS).then_some(slot.hash))
         };
+
         let client = &slot.client;
         let view = table.view(client.policy.view, &client.address, slot.plain.subnet().is_some());
         let client_context = table.full_client_context(view, slot.client_address());
@@ -76,6 +78,7 @@ impl Responder {
         let cookie_standing = cookie.map_or(CookieStanding::Missing, |cookie| cookie.standing);
         let cookie = cookie.map(|cookie| cookie.octets);
         let options = ResponseOptions { edns: slot.response_edns(), server: table.server(), keepalive, cookie };
+
         let mut builder = AnswerBuilder {
             table,
             client_context,
@@ -159,6 +162,7 @@ impl<'a> AnswerBuilder<'a, '_> {
             class::CH => return self.answer_chaos(query),
             _ => return self.fail(wire::Rcode::Refused, None),
         }
+
         let mut qtype = query.qtype;
         match qtype {
             rtype::NXNAME => return self.fail(wire::Rcode::FormErr, Some(ExtendedError::InvalidQueryType)),
@@ -173,6 +177,7 @@ impl<'a> AnswerBuilder<'a, '_> {
             rtype::IXFR => qtype = rtype::SOA,
             _ => {}
         }
+
         let zone = if qtype == rtype::DS { self.table.find_ds_zone(query) } else { self.zone };
         match zone {
             Some(zone) if self.table.refuses(self.table.zone_at(zone), self.client_context) => {
@@ -226,24 +231,24 @@ impl<'a> AnswerBuilder<'a, '_> {
             if zone.accepts_updates {
                 self.apply_challenges(&mut result, query, qtype);
             }
-            let flow = match self.scratch.is_signed {
-                true => self.write_signed(result, search, owner),
-                false => self.write_result(result, zone, query, qtype, owner),
+
+            let flow = if self.scratch.is_signed {
+                self.write_signed(result, search, owner)
+            } else {
+                self.write_result(result, zone, query, qtype, owner)
             };
             match flow {
                 ControlFlow::Continue(target) => owner = target,
                 ControlFlow::Break(rcode) => return rcode,
             }
+
             // An alias was written. Continue with its target if the target is in a zone of this server.
             if query.read_name(self.writer.message(), owner).is_none() {
                 return RcodeClass::NoError;
             }
             // Stop at a loop: no record may occur twice in an answer (RFC 2181 section 5).
             let message = self.writer.message();
-            let is_current_name = |at: &usize| {
-                message.get(*at..at + query.name().len()).is_some_and(|name| name.eq_ignore_ascii_case(query.name()))
-            };
-            if owners[..=link].iter().any(is_current_name) {
+            if owners[..=link].iter().any(|at| has_name_at(message, *at, query.name())) {
                 return RcodeClass::NoError;
             }
             let next = if qtype == rtype::DS { table.find_ds_zone(query) } else { table.find_zone(query) };
@@ -274,7 +279,8 @@ impl<'a> AnswerBuilder<'a, '_> {
             }
             SearchResult::Explanation { entry } => {
                 let service_view = ServiceView::new(self.table, entry, zone, self.client_context);
-                if !write_explanation(&service_view, &mut self.writer, owner, self.scratch) {
+                let fits = write_explanation(&service_view, &mut self.writer, owner, self.scratch);
+                if !fits {
                     self.writer.set_truncated();
                 }
                 RcodeClass::NoError
@@ -406,13 +412,16 @@ impl<'a> AnswerBuilder<'a, '_> {
             self.writer.narrow_scope(if affinity.is_some() { network } else { self.client_context.scope_for(entry) });
         }
         self.fails_open = rrset.fails_open();
+
+        // With session affinity, the client's key is the seed, so that it always gets the same answer.
         let mut affinity_random = Random::new(affinity.unwrap_or_default());
         let random = if affinity.is_some() { &mut affinity_random } else { &mut *self.random };
         let writer = &mut self.writer;
         let scratch = &mut *self.scratch;
         let apex = zone.apex().as_wire();
         let ttl = rrset.ttl(view);
-        if !(RrsetEncoder { view, scratch, random, affinity, writer, owner, service, apex, ttl }).write(rrset) {
+        let encoder = RrsetEncoder { view, scratch, random, affinity, writer, owner, service, apex, ttl };
+        if !encoder.write(rrset) {
             self.writer.set_truncated();
         }
     }
@@ -448,9 +457,8 @@ impl<'a> AnswerBuilder<'a, '_> {
     fn write_glue(&mut self, node: &ZoneNode, mandatory_glue: bool) -> RcodeClass {
         let Some(rrset) = node.rrsets.find(rtype::NS, false) else { return RcodeClass::NoError };
         // RFC 9471: a referral without mandatory glue is truncated.
-        if write_static_additional(&node.rrsets, rrset, &mut self.writer) == AdditionalRecords::Incomplete
-            && mandatory_glue
-        {
+        let glue = write_static_additional(&node.rrsets, rrset, &mut self.writer);
+        if glue == AdditionalRecords::Incomplete && mandatory_glue {
             self.writer.set_truncated();
         }
         RcodeClass::NoError
@@ -519,4 +527,9 @@ impl<'a> AnswerBuilder<'a, '_> {
         }
         RcodeClass::NoError
     }
+}
+
+/// Reports whether `message` has the uncompressed `name` at the offset `at`, in upper or lower case.
+fn has_name_at(message: &[u8], at: usize, name: &[u8]) -> bool {
+    message.get(at..at + name.len()).is_some_and(|found| found.eq_ignore_ascii_case(name))
 }

@@ -128,6 +128,7 @@ impl<'a> ZoneSearch<'a, '_, '_> {
                 StaticMatch::ClosestEncloser { labels } => encloser = Some(labels),
             }
         }
+
         let mut may_be_unsynced = false;
         let mut service_encloser = 0;
         if zone.has_services() && relative_labels >= 1 {
@@ -137,6 +138,7 @@ impl<'a> ZoneSearch<'a, '_, '_> {
                 ServiceSearch::NotFound { encloser_labels } => service_encloser = encloser_labels,
             }
         }
+
         if zone.has_wildcards() && static_node.is_none() {
             let labels = encloser.unwrap_or_else(|| match zone.search_static(query, false) {
                 StaticMatch::ClosestEncloser { labels } => labels,
@@ -147,6 +149,8 @@ impl<'a> ZoneSearch<'a, '_, '_> {
                 return result.with_short_ttl(may_be_unsynced, zone);
             }
         }
+
+        // Nothing has matched, so the answer is negative.
         if may_be_unsynced && relative_labels == 1 {
             return SearchResult::NoData { pending: false };
         }
@@ -239,8 +243,9 @@ impl<'a> ZoneSearch<'a, '_, '_> {
     ) -> ServiceSearch<'a> {
         let ZoneSearch { table, zone, client_context, query, qtype, hash, entry, .. } = self;
         let apex_labels = zone.label_count();
-        let compute_hash = || Some(table.hash_name(zone, query.between(service_part(zone, query)?)));
-        let Some(hash) = hash.or_else(compute_hash) else {
+        let hash = hash.or_else(|| Some(table.hash_name(zone, query.between(service_part(zone, query)?))));
+        let Some(hash) = hash else {
+            // The name has only one label before the apex, so it can only be a namespace.
             let namespace_exists = table.has_namespace(zone, query.prefix(apex_labels), client_context);
             return if namespace_exists {
                 ServiceSearch::Found(SearchResult::NoData { pending: false })
@@ -248,6 +253,7 @@ impl<'a> ZoneSearch<'a, '_, '_> {
                 ServiceSearch::NotFound { encloser_labels: apex_labels }
             };
         };
+
         let labels = apex_labels + 2;
         let entry =
             entry.or_else(|| table.service(hash, zone, query.part(labels, apex_labels))).map(ServiceEntry::complete);
@@ -261,16 +267,14 @@ impl<'a> ZoneSearch<'a, '_, '_> {
             // The names of protocols and clusters are below that of the service, and those of ports and pods below
             // them.
             let deepest = if zone.has_wildcards() { query.label_count().min(labels + 3) } else { 0 };
-            let exists = |count: &usize| {
-                let name = query.part(*count, labels);
-                !matches!(
-                    look_up_service(&service_view, name, qtype, scratch, tie_breaker),
-                    None | Some(ServiceLookup::NotFound)
-                )
-            };
-            let encloser_labels = (labels + 1..deepest).rev().find(exists).unwrap_or(labels);
+            let existing = (labels + 1..deepest).rev().find(|count| {
+                let found = look_up_service(&service_view, query.part(*count, labels), qtype, scratch, tie_breaker);
+                !matches!(found, None | Some(ServiceLookup::NotFound))
+            });
+            let encloser_labels = existing.unwrap_or(labels);
             return ServiceSearch::NotFound { encloser_labels };
         }
+
         // The difference only matters for wildcards.
         let namespace_exists =
             zone.has_wildcards() && table.has_namespace(zone, query.part(apex_labels + 1, apex_labels), client_context);

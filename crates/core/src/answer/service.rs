@@ -16,9 +16,7 @@ use crate::dns::names::NameLabels;
 use crate::dns::wire::{MessageWriter, rtype};
 use crate::model::{HTTPS_PORT, HTTPS_SCHEME, Protocol};
 use crate::random::Random;
-use crate::routing::{
-    AddressSource, RequestedPorts, Scratch, Selection, ServiceView, Targets, TieBreaker, VisibleCandidate,
-};
+use crate::routing::{AddressSource, RequestedPorts, Scratch, Selection, ServiceView, Targets, TieBreaker};
 use crate::table::entry::{BindingEntry, PortEntry, flag};
 
 /// Record type that is generated for services. CNAME is not listed, because it answers queries of every type.
@@ -173,6 +171,17 @@ enum ServiceNode<'a> {
     EmptyNonTerminal,
 }
 
+impl<'a> ServiceNode<'a> {
+    #[inline]
+    fn backends(source: AddressSource) -> ServiceNode<'a> {
+        ServiceNode::Records(ServicePart::Backends(source))
+    }
+
+    fn binding(requested: RequestedBinding<'a>) -> ServiceNode<'a> {
+        ServiceNode::Records(ServicePart::Binding(requested))
+    }
+}
+
 /// Looks up `PREFIX.SERVICE.NAMESPACE.ZONE` in one service; `prefix` may be empty. Returns `None` if the service does not
 /// exist in the client's view.
 ///
@@ -185,12 +194,11 @@ pub(super) fn look_up_service<'a>(
     scratch: &mut Scratch,
     tie_breaker: &mut TieBreaker<'_>,
 ) -> Option<ServiceLookup<'a>> {
-    // With session affinity, a client keeps its group while the drain advances.
-    let draw = || match view.affinity(tie_breaker.client) {
-        Some(affinity) => (affinity % 255) as u8,
-        None => tie_breaker.random.below(255) as u8,
-    };
-    view.gather(scratch, draw).then(|| match find_node(view, prefix, scratch, tie_breaker) {
+    let exists = view.gather(scratch, || draw_drain_ticket(view, tie_breaker));
+    if !exists {
+        return None;
+    }
+    Some(match find_node(view, prefix, scratch, tie_breaker) {
         Some(ServiceNode::Records(part)) => {
             if qtype == rtype::SRV {
                 view.list_starting_last(scratch);
@@ -206,6 +214,16 @@ pub(super) fn look_up_service<'a>(
         Some(ServiceNode::EmptyNonTerminal) => ServiceLookup::NoData { pending: false },
         None => ServiceLookup::NotFound,
     })
+}
+
+/// Returns the number below 255 that decides whether a gradual drain moves this answer to the next group.
+#[inline]
+fn draw_drain_ticket(view: &ServiceView<'_>, tie_breaker: &mut TieBreaker<'_>) -> u8 {
+    // With session affinity, a client keeps its group while the drain advances.
+    match view.affinity(tie_breaker.client) {
+        Some(affinity) => (affinity % 255) as u8,
+        None => tie_breaker.random.below(255) as u8,
+    }
 }
 
 /// Returns the RRset that answers the query type, or NODATA.
@@ -318,7 +336,6 @@ fn find_node<'a>(
     scratch: &mut Scratch,
     tie_breaker: &mut TieBreaker<'_>,
 ) -> Option<ServiceNode<'a>> {
-    let backends = |source| ServiceNode::Records(ServicePart::Backends(source));
     let mut labels = NameLabels::new(prefix);
     let (child, label) = match (labels.next(), labels.next(), labels.next()) {
         (None, _, _) => {
@@ -327,33 +344,38 @@ fn find_node<'a>(
                 Some((candidate, selection)) if scratch.candidates[usize::from(candidate)].aliases.is_some() => {
                     ServiceNode::Alias { candidate, selection: Some(selection) }
                 }
-                Some((candidate, _)) => backends(AddressSource::Selected(candidate)),
-                None => backends(AddressSource::Service),
+                Some((candidate, _)) => ServiceNode::backends(AddressSource::Selected(candidate)),
+                None => ServiceNode::backends(AddressSource::Service),
             });
         }
         (Some(label), None, _) => (None, label),
         (Some(child), Some(label), None) => (Some(child), label),
         (Some(_), Some(_), Some(_)) => return None,
     };
+
     if let Some(protocol) = Protocol::from_label(label).filter(|_| !view.is_host) {
         return find_port_node(view, child, protocol, scratch);
     }
     if label.starts_with(b"_") || view.is_host {
         return find_binding_node(view, child, label.strip_prefix(b"_")?, scratch);
     }
-    let is_named = |c: &VisibleCandidate| view.cluster_name(c.cluster) == label && !c.has(flag::NAME_TOO_LONG);
-    let index = scratch.candidates.iter().position(is_named)?;
+
+    // Any other label names a cluster, and its child a pod.
+    let index = scratch
+        .candidates
+        .iter()
+        .position(|candidate| view.cluster_name(candidate.cluster) == label && !candidate.has(flag::NAME_TOO_LONG))?;
     let candidate = &scratch.candidates[index];
     match child {
         Some(hostname) => {
             let host = view.entry.pods(candidate.pods?.get()).host(hostname)?;
-            (!host.has(flag::NAME_TOO_LONG)).then(|| backends(AddressSource::Host(host.offset as u32)))
+            (!host.has(flag::NAME_TOO_LONG)).then(|| ServiceNode::backends(AddressSource::Host(host.offset as u32)))
         }
         // MCS DNS specification, section 2.3.4: clusters have no names of their own, but their pods
         // are below them.
         None if view.mcs => candidate.pods.map(|_| ServiceNode::EmptyNonTerminal),
         None if candidate.aliases.is_some() => Some(ServiceNode::Alias { candidate: index as u16, selection: None }),
-        None => Some(backends(AddressSource::Cluster(index as u16))),
+        None => Some(ServiceNode::backends(AddressSource::Cluster(index as u16))),
     }
 }
 
@@ -368,15 +390,22 @@ fn find_port_node<'a>(
         Some(label) => Some(label.strip_prefix(b"_").filter(|name| !name.is_empty())?),
         None => None,
     };
-    let matches =
-        |port: &PortEntry<'_>| name.map_or(port.has_label(), |name| port.name == name) && port.protocol() == protocol;
     let mut lists = scratch.candidates.iter().flat_map(|candidate| view.port_lists(candidate));
-    let (list, port) = lists.find_map(|(_, list)| Some((list, list.into_iter().find(matches)?)))?;
+    let (list, port) = lists.find_map(|(_, list)| {
+        let port = list.into_iter().find(|port| is_port_named(port, name, protocol))?;
+        Some((list, port))
+    })?;
     let list = list.has_distinct_names().then(|| list.offset());
     Some(match name {
         Some(_) => ServiceNode::Records(ServicePart::Port(RequestedPorts::Named { port, list })),
         None => ServiceNode::EmptyNonTerminal,
     })
+}
+
+/// Reports whether `port` has this protocol and name. Without `name`, any name matches that fits into a label.
+#[inline]
+fn is_port_named(port: &PortEntry<'_>, name: Option<&[u8]>, protocol: Protocol) -> bool {
+    name.map_or(port.has_label(), |name| port.name == name) && port.protocol() == protocol
 }
 
 /// Looks up the owner name of SVCB or HTTPS records below a service (RFC 9460 section 2.3). The name starts with `_SCHEME`,
@@ -390,17 +419,18 @@ fn find_binding_node<'a>(
 ) -> Option<ServiceNode<'a>> {
     let bindings = scratch.candidates.iter().flat_map(|candidate| view.bindings(candidate));
     let mut bindings = bindings.filter(|binding| binding.scheme == scheme);
-    let records = |requested| ServiceNode::Records(ServicePart::Binding(requested));
     if scheme != HTTPS_SCHEME.as_bytes() {
-        return bindings
-            .next()
-            .filter(|_| label.is_none())
-            .map(|binding| records(RequestedBinding::Scheme(binding.scheme)));
+        // Only `_https` has the names of ports below it.
+        if label.is_some() {
+            return None;
+        }
+        return bindings.next().map(|binding| ServiceNode::binding(RequestedBinding::Scheme(binding.scheme)));
     }
+
     let mut ports = bindings.map(|binding| binding.port).filter(|port| *port != HTTPS_PORT.get());
     let Some(label) = label else { return ports.next().map(|_| ServiceNode::EmptyNonTerminal) };
     // Each port has one name, without a sign or leading zeros.
     let digits = label.strip_prefix(b"_").filter(|digits| matches!(digits.first(), Some(b'1'..=b'9')))?;
     let requested: u16 = std::str::from_utf8(digits).ok()?.parse().ok()?;
-    ports.find(|port| *port == requested).map(|port| records(RequestedBinding::Https(port)))
+    ports.find(|port| *port == requested).map(|port| ServiceNode::binding(RequestedBinding::Https(port)))
 }

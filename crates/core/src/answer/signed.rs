@@ -32,10 +32,12 @@ pub(super) struct SigningBuffers {
 
 impl SigningBuffers {
     pub fn new() -> SigningBuffers {
-        let types = Vec::with_capacity(32);
-        let owner = Vec::with_capacity(512);
-        let rdata = Vec::with_capacity(512);
-        SigningBuffers { rrset: CanonicalRrset::new(), types, owner, rdata }
+        SigningBuffers {
+            rrset: CanonicalRrset::new(),
+            types: Vec::with_capacity(32),
+            owner: Vec::with_capacity(512),
+            rdata: Vec::with_capacity(512),
+        }
     }
 }
 
@@ -108,12 +110,11 @@ impl Signer<'_, '_, '_> {
         let name = owner.name;
         let next = &mut self.buffers.rdata;
         next.clear();
-        let has_next = match is_zone_cut {
-            true => push_next_sibling(
-                next,
-                &Span { label: &name[1..=name[0].into()], parent: &name[1 + usize::from(name[0])..] },
-            ),
-            false => push_next_child(next, name),
+        let has_next = if is_zone_cut {
+            let span = Span { label: &name[1..=name[0].into()], parent: &name[1 + usize::from(name[0])..] };
+            push_next_sibling(next, &span)
+        } else {
+            push_next_child(next, name)
         };
         has_next.ok_or(SigningError::Impossible)?;
         let start = self.write_nsec(section, &[], owner.offset, ttl)?;
@@ -122,29 +123,40 @@ impl Signer<'_, '_, '_> {
 
     /// Proves that neither `label` nor a wildcard exists below `encloser`.
     pub fn deny_name(&mut self, label: &[u8], encloser: Owner<'_>, ttl: u32) -> Result<(), SigningError> {
-        for label in [label, b"*"].into_iter().skip(usize::from(label == b"*")) {
-            let span = Span { label, parent: encloser.name };
+        // A query for the wildcard itself needs only one record.
+        let labels: &[&[u8]] = if label == b"*" { &[label] } else { &[label, b"*"] };
+        for label in labels {
+            // The buffer is moved out, so that `self` can be borrowed beside it. It is put back after an error too.
             let mut owner = std::mem::take(&mut self.buffers.owner);
-            owner.clear();
-            self.buffers.rdata.clear();
-            self.buffers.types.clear();
-            let has_span = span.push_owner(&mut owner).and(push_next_sibling(&mut self.buffers.rdata, &span));
-            let result = has_span.ok_or(SigningError::Impossible).and_then(|()| {
-                let offset = self.writer.position();
-                let start = self.write_nsec(MessageSection::Authority, &owner, encloser.offset, ttl)?;
-                owner.extend_from_slice(encloser.name);
-                self.read_rrset(&owner, start);
-                self.write_signatures(
-                    MessageSection::Authority,
-                    offset,
-                    ttl,
-                    (label != b"*").then_some(NameClass::Invented),
-                )
-            });
+            let result = self.deny_label(label, encloser, ttl, &mut owner);
             self.buffers.owner = owner;
             result?;
         }
         Ok(())
+    }
+
+    /// Writes and signs the NSEC record that covers `label` below `encloser`. `owner` is a buffer for the record's owner.
+    #[inline]
+    fn deny_label(
+        &mut self,
+        label: &[u8],
+        encloser: Owner<'_>,
+        ttl: u32,
+        owner: &mut Vec<u8>,
+    ) -> Result<(), SigningError> {
+        owner.clear();
+        self.buffers.rdata.clear();
+        self.buffers.types.clear();
+        let span = Span { label, parent: encloser.name };
+        span.push_owner(owner).ok_or(SigningError::Impossible)?;
+        push_next_sibling(&mut self.buffers.rdata, &span).ok_or(SigningError::Impossible)?;
+
+        let offset = self.writer.position();
+        let start = self.write_nsec(MessageSection::Authority, owner, encloser.offset, ttl)?;
+        owner.extend_from_slice(encloser.name);
+        self.read_rrset(owner, start);
+        let class = (label != b"*").then_some(NameClass::Invented);
+        self.write_signatures(MessageSection::Authority, offset, ttl, class)
     }
 
     /// Writes an NSEC record with the next name in `buffers.rdata`. Its owner is `labels`, followed by a pointer to the
@@ -183,8 +195,10 @@ impl Signer<'_, '_, '_> {
         let length = RRSIG_HEADER + signer.len() + SIGNATURE_LENGTH;
         for key in self.keys.signers(rrset.rtype()) {
             let record = self.writer.reserve_records(section, RR_HEADER + length, 1).ok_or(SigningError::NoSpace)?;
-            let classify = |name: &[u8]| class.unwrap_or_else(|| classify(table, zone, client_context, name));
-            let signature = table.signatures().0.get(rrset, key, &self.request, classify)?;
+            let (signatures, _) = table.signatures();
+            let signature = signatures.get(rrset, key, &self.request, |name| {
+                class.unwrap_or_else(|| classify(table, zone, client_context, name))
+            })?;
             let (head, rest) = record.split_at_mut(RR_HEADER + RRSIG_HEADER);
             head[..RR_HEADER].copy_from_slice(&rr_header(pointer_to(owner), rtype::RRSIG, ttl, length as u16));
             head[RR_HEADER..].copy_from_slice(&rrset.rrsig_header(key, signature.inception));
@@ -201,6 +215,11 @@ impl Signer<'_, '_, '_> {
 #[cold]
 pub(super) fn abandon(writer: &mut MessageWriter<'_>, error: SigningError, is_tcp: bool) -> RcodeClass {
     let may_retry = !is_tcp && error != SigningError::Impossible;
-    writer.abandon(if may_retry { Rcode::NoError } else { Rcode::ServFail }, may_retry);
-    if may_retry { RcodeClass::NoData } else { RcodeClass::ServFail }
+    if may_retry {
+        writer.abandon(Rcode::NoError, true);
+        RcodeClass::NoData
+    } else {
+        writer.abandon(Rcode::ServFail, false);
+        RcodeClass::ServFail
+    }
 }

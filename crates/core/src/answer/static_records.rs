@@ -74,7 +74,8 @@ fn fitting_records(records: &[u8], space: usize) -> (&[u8], u16) {
         if next > space {
             break;
         }
-        (end, count) = (next, count + 1);
+        end = next;
+        count += 1;
     }
     (&records[..end], count)
 }

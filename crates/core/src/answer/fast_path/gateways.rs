@@ -86,6 +86,7 @@ impl FastAnswer<'_> {
             let length = write_negative(plain, use_subnet, service.end(), zone, RcodeClass::NoData, buffer)?;
             return Some((length, RcodeClass::NoData));
         };
+
         let client_context = client_context();
         let view = ServiceView::of_compact(table, entry, zone, client_context);
         // The space is checked before any random number is drawn, because the full path must draw the same ones.
@@ -100,6 +101,7 @@ impl FastAnswer<'_> {
             }
         };
         let space = available_space(plain, use_subnet, buffer).filter(|space| space.len() >= max_length)?;
+
         let mut ranked = [RankedAddress::default(); MAX_UNIFORM_CANDIDATES];
         let mut loads = CandidateLoads::default();
         let ranking = view.rank_uniform(&mut ranked, &mut loads, random);

@@ -40,7 +40,7 @@ impl<'a, 't> AnswerBuilder<'a, 't> {
         owner: usize,
     ) -> ControlFlow<RcodeClass, usize> {
         let ZoneSearch { zone, query, qtype, .. } = search;
-        let rrset = |is_generated| Proof::Rrset { labels: query.label_count(), is_generated };
+        let labels = query.label_count();
         let is_alias = match &result {
             SearchResult::Static { rrset, .. } => rrset.rtype() == rtype::CNAME,
             SearchResult::Service { rrset, .. } => rrset.is_alias(),
@@ -49,11 +49,11 @@ impl<'a, 't> AnswerBuilder<'a, 't> {
         let proof = match result {
             // An NSEC record can exist beside a CNAME record (RFC 4035 section 2.5).
             _ if is_alias && qtype == rtype::NSEC => Proof::AliasTypes,
-            SearchResult::Service { .. } => rrset(true),
+            SearchResult::Service { .. } => Proof::Rrset { labels, is_generated: true },
             SearchResult::Static { .. }
             | SearchResult::Explanation { .. }
             | SearchResult::ChallengeAlias { .. }
-            | SearchResult::Challenges => rrset(false),
+            | SearchResult::Challenges => Proof::Rrset { labels, is_generated: false },
             // Validators derive the CNAME record themselves.
             SearchResult::Dname { labels, .. } => Proof::Rrset { labels, is_generated: false },
             SearchResult::NoData { pending } => {
@@ -75,7 +75,10 @@ impl<'a, 't> AnswerBuilder<'a, 't> {
             _ if self.writer.is_truncated() => Err(SigningError::NoSpace),
             _ => self.write_proof(proof, search, owner, start),
         };
-        written.map_or_else(|error| ControlFlow::Break(abandon(&mut self.writer, error, self.is_tcp)), |()| flow)
+        match written {
+            Ok(()) => flow,
+            Err(error) => ControlFlow::Break(abandon(&mut self.writer, error, self.is_tcp)),
+        }
     }
 
     /// Writes the proof for the name at the offset `owner`, whose records begin at the offset `start`.
@@ -87,7 +90,6 @@ impl<'a, 't> AnswerBuilder<'a, 't> {
         start: usize,
     ) -> Result<(), SigningError> {
         let ZoneSearch { zone, query, qtype, .. } = search;
-        let suffix = |labels| Owner::suffix(query, owner, labels);
         let name = Owner { name: query.name(), offset: owner };
         let mut tie_breaker = TieBreaker { random: &mut *self.random, client: self.effective_address };
         let (buffers, _) = self.signing.as_mut().expect("the client asks for signatures");
@@ -101,22 +103,20 @@ impl<'a, 't> AnswerBuilder<'a, 't> {
                 if is_generated && matches!(read_u16(records, 2), rtype::HTTPS | rtype::SVCB) {
                     sort_hints(records);
                 }
-                self.signer(zone).sign_rrset(Answer, suffix(labels), start)
+                self.signer(zone).sign_rrset(Answer, Owner::suffix(query, owner, labels), start)
             }
             Proof::Types(ttl) => {
                 let is_zone_cut = zone.node(query.name()).is_some_and(ZoneNode::is_zone_cut);
                 collect_types(search, self.scratch, &mut tie_breaker, &mut buffers.types);
                 // Glue belongs to the delegated zone.
                 buffers.types.retain(|rtype| !is_zone_cut || *rtype == rtype::NS);
-                if qtype != rtype::NSEC {
+                let section = if qtype == rtype::NSEC {
+                    Answer
+                } else {
                     self.signer(zone).sign_soa(name, ttl)?;
-                }
-                self.signer(zone).list_types(
-                    if qtype == rtype::NSEC { Answer } else { Authority },
-                    name,
-                    is_zone_cut,
-                    ttl,
-                )
+                    Authority
+                };
+                self.signer(zone).list_types(section, name, is_zone_cut, ttl)
             }
             Proof::AliasTypes => {
                 buffers.types.clear();
@@ -128,14 +128,16 @@ impl<'a, 't> AnswerBuilder<'a, 't> {
                 let next_closer = NameLabels::new(query.suffix(labels + 1)).next().expect("the apex exists");
                 let mut signer = self.signer(zone);
                 signer.sign_soa(name, zone.nxdomain_ttl())?;
-                signer.deny_name(next_closer, suffix(labels), zone.nxdomain_ttl())
+                signer.deny_name(next_closer, Owner::suffix(query, owner, labels), zone.nxdomain_ttl())
             }
             Proof::Delegation { node, labels, mandatory_glue } => {
-                let cut = suffix(labels);
+                let cut = Owner::suffix(query, owner, labels);
                 let start = self.writer.position();
                 if let Some(ds) = node.rrsets.find(rtype::DS, false) {
                     let fits = write_static(&node.rrsets, ds, &mut self.writer, Authority, cut.offset);
-                    fits.then_some(()).ok_or(SigningError::NoSpace)?;
+                    if !fits {
+                        return Err(SigningError::NoSpace);
+                    }
                     self.signer(zone).sign_rrset(Authority, cut, start)?;
                 } else {
                     buffers.types.clear();

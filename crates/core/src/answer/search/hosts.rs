@@ -62,9 +62,11 @@ impl<'a> HostTree<'a, '_, '_> {
 
     /// Returns the number of labels of the queried name, not counting leading labels such as `_443` (RFC 8552).
     pub fn host_labels(self) -> usize {
-        let is_attribute = |labels: &usize| first_label(self.query, *labels).starts_with(b"_");
         let below_apex = (self.zone.label_count() + 1..=self.query.label_count()).rev();
-        self.query.label_count() - below_apex.take(MAX_ATTRIBUTE_LABELS).take_while(is_attribute).count()
+        let attributes = below_apex
+            .take(MAX_ATTRIBUTE_LABELS)
+            .take_while(|labels| first_label(self.query, *labels).starts_with(b"_"));
+        self.query.label_count() - attributes.count()
     }
 
     fn exact(self, labels: usize) -> Option<HostNode<'a>> {
@@ -97,6 +99,7 @@ impl<'a> ZoneSearch<'a, '_, '_> {
             StaticMatch::Dname { node, labels } => return SearchResult::Dname { node, labels },
             StaticMatch::Exact(_) | StaticMatch::ClosestEncloser { .. } => {}
         }
+
         let tree = HostTree { table, zone, client_context, query };
         let labels = query.label_count();
         let host_labels = tree.host_labels();
@@ -107,17 +110,15 @@ impl<'a> ZoneSearch<'a, '_, '_> {
         if let Some(result) = exact_node.and_then(|node| match_static(node, qtype)) {
             return result;
         }
-        let mut search_entry = |node: HostNode<'a>, labels| {
-            let entry = node.entry.filter(|_| !node.static_node.is_some_and(ZoneNode::replaces_service))?;
-            let view = ServiceView::new(table, entry, zone, client_context);
-            let lookup = look_up_service(&view, query.prefix(labels), qtype, scratch, tie_breaker)?;
-            self.service_result(lookup, entry, labels, node.static_node.filter(|_| labels == query.label_count()))
-        };
+
+        // A name such as `_8443._https.HOST` can belong to the entry of its host name.
         if host_labels < labels
-            && let Some(result) = tree.find(host_labels).and_then(|host| search_entry(host, host_labels))
+            && let Some(host) = tree.find(host_labels)
+            && let Some(result) = self.search_host_entry(host, host_labels, scratch, tie_breaker)
         {
             return result;
         }
+
         let Some(node) = found else {
             return if may_be_unsynced { SearchResult::NotReady } else { SearchResult::NxDomain };
         };
@@ -127,7 +128,28 @@ impl<'a> ZoneSearch<'a, '_, '_> {
         }
         // The HTTPS records of a wildcard are for port 443, so they must not answer for `_PORT._https`.
         let is_other_binding = host_labels < labels && qtype == rtype::HTTPS;
-        let result = if is_other_binding { None } else { search_entry(node, labels) };
+        let result = if is_other_binding { None } else { self.search_host_entry(node, labels, scratch, tie_breaker) };
         result.unwrap_or(SearchResult::NoData { pending: may_be_unsynced })
+    }
+
+    /// Looks up the queried name in the table entry of `node`, whose host name is the query's last `labels` labels. Returns
+    /// `None` if the entry lacks the name, or if the zone file replaces the entry.
+    #[inline]
+    fn search_host_entry(
+        &self,
+        node: HostNode<'a>,
+        labels: usize,
+        scratch: &mut Scratch,
+        tie_breaker: &mut TieBreaker<'_>,
+    ) -> Option<SearchResult<'a>> {
+        let entry = node.entry?;
+        if node.static_node.is_some_and(ZoneNode::replaces_service) {
+            return None;
+        }
+        let view = ServiceView::new(self.table, entry, self.zone, self.client_context);
+        let lookup = look_up_service(&view, self.query.prefix(labels), self.qtype, scratch, tie_breaker)?;
+        // The zone file's records only concern the host name itself.
+        let static_node = if labels == self.query.label_count() { node.static_node } else { None };
+        self.service_result(lookup, entry, labels, static_node)
     }
 }

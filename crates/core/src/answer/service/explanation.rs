@@ -108,5 +108,8 @@ fn describe(
             write!(text, "{}.", std::str::from_utf8(label).unwrap_or_default())?;
         }
     }
-    view.entry.ip_addresses(candidate.addresses).try_for_each(|address| write!(text, " {address}"))
+    for address in view.entry.ip_addresses(candidate.addresses) {
+        write!(text, " {address}")?;
+    }
+    Ok(())
 }

@@ -24,16 +24,20 @@ impl RrsetEncoder<'_, '_> {
         let service_name = self.view.entry.name();
         // The targets only differ in the labels before `S.N.Z`.
         let base_size = SRV_HEADER + service_name.len() + apex.len();
-        let size = move |name: &TargetName<'_>| match name.alias {
-            None => base_size + name.len(),
-            Some(alias) => SRV_HEADER + alias.len(),
-        };
         let space = self.writer.accepts_subset().then(|| self.writer.free_space());
-        view.draw_targets(&mut targets, size, space, self.scratch, self.random, self.affinity);
+        view.draw_targets(
+            &mut targets,
+            move |name| record_size(name, base_size),
+            space,
+            self.scratch,
+            self.random,
+            self.affinity,
+        );
+
         let header = rr_header(pointer_to(self.owner), rtype::SRV, self.ttl, 0);
         let mut fits = true;
         view.for_each_target(&targets, self.scratch, |target| {
-            match self.writer.reserve_records(MessageSection::Answer, size(&target.name), 1) {
+            match self.writer.reserve_records(MessageSection::Answer, record_size(&target.name, base_size), 1) {
                 Some(record) => {
                     write_target(&target.name, service_name, apex, write_srv_header(record, &header, target.numbers))
                 }
@@ -62,6 +66,7 @@ impl RrsetEncoder<'_, '_> {
             if previous.replace(current) == Some(current) {
                 return true;
             }
+
             let candidate = target.candidate;
             let (addresses, is_static) = match target.name.host {
                 Some(host) => (host.addresses(), host.has(flag::STATIC)),
@@ -83,17 +88,27 @@ impl RrsetEncoder<'_, '_> {
                     return false;
                 };
                 let header = rr_header(name, rtype, ttl, size as u16);
-                let mut write = |at: u32| {
-                    let out_before = std::mem::take(&mut out);
-                    out = write_target_address(&target.name, out_before, &header, view.entry.address(at, v4));
-                };
-                match target.name.host {
-                    Some(_) => span.offsets(v4).take(count).for_each(&mut write),
-                    None => candidate.ordered_addresses(v4, scratch.address_order).take(count).for_each(&mut write),
+                if target.name.host.is_some() {
+                    for at in span.offsets(v4).take(count) {
+                        out = write_target_address(&target.name, out, &header, view.entry.address(at, v4));
+                    }
+                } else {
+                    for at in candidate.ordered_addresses(v4, scratch.address_order).take(count) {
+                        out = write_target_address(&target.name, out, &header, view.entry.address(at, v4));
+                    }
                 }
             }
             true
         });
+    }
+}
+
+/// Returns the length of the SRV record for a target. `base_size` is that of a record whose target is the service's own name.
+#[inline(always)]
+fn record_size(name: &TargetName<'_>, base_size: usize) -> usize {
+    match name.alias {
+        None => base_size + name.len(),
+        Some(alias) => SRV_HEADER + alias.len(),
     }
 }
 
@@ -113,7 +128,8 @@ pub fn write_srv_header<'o>(record: &'o mut [u8], header: &[u8; RR_HEADER], numb
 #[inline(always)]
 fn write_target(name: &TargetName<'_>, service_name: &[u8], apex: &[u8], target: &mut [u8]) {
     if let Some(alias) = name.alias {
-        return target.copy_from_slice(alias);
+        target.copy_from_slice(alias);
+        return;
     }
     let (service, zone) = write_target_labels(name, target).split_at_mut(service_name.len());
     copy_short(service_name, service);

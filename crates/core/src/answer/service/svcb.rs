@@ -128,6 +128,7 @@ impl RrsetEncoder<'_, '_> {
             data.push(&parameter_header(key::PORT, 2));
             data.push(&binding.port.to_be_bytes());
         }
+
         let rtype = if is_https { rtype::HTTPS } else { rtype::SVCB };
         let common_length = data.length;
         for (priority, band) in (1..=MAX_RECORDS).zip(view.binding_bands(selection, scratch, random, affinity)) {
@@ -137,7 +138,9 @@ impl RrsetEncoder<'_, '_> {
                 let count = view.rank_hints(v4, band, selection, scratch, affinity);
                 if count > 0 {
                     data.push(&hint_header(v4, count));
-                    view.draw_addresses(v4, count, scratch, random).for_each(|address| data.push(address));
+                    for address in view.draw_addresses(v4, count, scratch, random) {
+                        data.push(address);
+                    }
                 }
             }
             let Some(record) = writer.reserve_records(MessageSection::Answer, RR_HEADER + data.length, 1) else {

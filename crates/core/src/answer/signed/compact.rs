@@ -55,13 +55,16 @@ impl Responder {
         if is_cut || !is_host && plain.qtype != rtype::A {
             return None;
         }
+
         let cookie = slot.cookie(buffer);
         let answer = slot.fast_answer(zone);
-        let context = || client_context;
-        let (length, mut rcode) = match is_host {
-            true => answer.answer_gateways(table, context, entry, buffer, random)?,
-            false => answer.answer(table, context, Some(entry), buffer, random)?,
+        let (length, mut rcode) = if is_host {
+            answer.answer_gateways(table, || client_context, entry, buffer, random)?
+        } else {
+            answer.answer(table, || client_context, Some(entry), buffer, random)?
         };
+
+        // The answer is complete but unsigned. The writer continues after its records, and writes a new OPT record.
         let seconds = now.as_secs() as u32;
         let cookie =
             cookie.map(|cookie| ResponseCookie::new(table.cookie_secrets(), seconds, &client.address, &cookie));
@@ -73,14 +76,16 @@ impl Responder {
         };
         let mut writer = MessageWriter::new(buffer, plain.end(), false, options);
         writer.resume(length);
+
         let keys = zone.keys.as_deref().expect("the zone is signed");
         let request = SignatureRequest { now: *now, is_tcp: false, per_second: table.signatures().1 };
         let mut signer = Signer { table, zone, keys, client_context, request, buffers, writer: &mut writer };
-        if let Err(error) =
-            if rcode == RcodeClass::NoData { signer.deny_type(plain, entry) } else { signer.sign_answer(plain) }
-        {
+        let signed =
+            if rcode == RcodeClass::NoData { signer.deny_type(plain, entry) } else { signer.sign_answer(plain) };
+        if let Err(error) = signed {
             rcode = abandon(&mut writer, error, false);
         }
+
         let has_valid_cookie = cookie.is_some_and(|cookie| cookie.standing == CookieStanding::Valid);
         let view = view.into();
         let truncated = writer.is_truncated();
@@ -108,12 +113,19 @@ impl Signer<'_, '_, '_> {
         let https =
             entry.uniform_ports().bindings().any(|binding| RequestedBinding::Https(HTTPS_PORT.get()).matches(&binding));
         types.clear();
-        types.extend(
-            [(rtype::A, ipv4 > 0), (rtype::AAAA, ipv6 > 0), (rtype::HTTPS, https)]
-                .into_iter()
-                .filter_map(|(rtype, has)| has.then_some(rtype)),
-        );
-        types.extend(self.zone.node(owner.name).into_iter().flat_map(|node| node.rrsets.types()));
+        if ipv4 > 0 {
+            types.push(rtype::A);
+        }
+        if ipv6 > 0 {
+            types.push(rtype::AAAA);
+        }
+        if https {
+            types.push(rtype::HTTPS);
+        }
+        if let Some(node) = self.zone.node(owner.name) {
+            types.extend(node.rrsets.types());
+        }
+
         self.sign_soa(owner, ttl)?;
         self.list_types(MessageSection::Authority, owner, false, ttl)
     }

@@ -18,28 +18,42 @@ pub fn collect_types(
     tie_breaker: &mut TieBreaker<'_>,
     types: &mut Vec<u16>,
 ) {
-    let ZoneSearch { table, zone, query, qtype, .. } = search;
+    let ZoneSearch { zone, query, qtype, .. } = search;
     types.clear();
-    types.extend(zone.node(query.name()).into_iter().flat_map(|node| node.rrsets.types()));
-    let certain = types.len();
-    types.extend(ServiceRecordType::numbers().chain(zone.wildcard_types.iter().copied()));
+    if let Some(node) = zone.node(query.name()) {
+        types.extend(node.rrsets.types().filter(|rtype| may_be_listed(*rtype, qtype)));
+    }
+
     // `_explain` and `_acme-challenge` have generated TXT records.
-    types.extend((query.name().get(1) == Some(&b'_')).then_some(rtype::TXT));
-    let has_challenge =
-        || zone.accepts_updates && table.challenges().get(query.name()).is_some_and(|values| !values.is_empty());
-    let mut index = 0;
-    types.retain(|&rtype| {
-        index += 1;
-        let mut is_found = || match (ZoneSearch { qtype: rtype, ..search }).run(scratch, tie_breaker) {
-            SearchResult::Static { rrset, .. } => rrset.rtype() == rtype,
-            SearchResult::Service { .. } | SearchResult::Explanation { .. } | SearchResult::Unlisted => true,
-            _ => false,
-        };
-        // A wildcard or another of several equal clusters can have an alias, but this answer has none.
-        rtype != qtype
-            && rtype != rtype::CNAME
-            && (index <= certain || rtype == rtype::TXT && has_challenge() || is_found())
-    });
+    let generated_txt = (query.name().get(1) == Some(&b'_')).then_some(rtype::TXT);
+    let possible = ServiceRecordType::numbers().chain(zone.wildcard_types.iter().copied()).chain(generated_txt);
+    for rtype in possible.filter(|rtype| may_be_listed(*rtype, qtype)) {
+        if has_records(ZoneSearch { qtype: rtype, ..search }, scratch, tie_breaker) {
+            types.push(rtype);
+        }
+    }
+}
+
+/// Reports whether the denial of `qtype` may list `rtype`.
+fn may_be_listed(rtype: u16, qtype: u16) -> bool {
+    // A wildcard or another of several equal clusters can have an alias, but this answer has none.
+    rtype != qtype && rtype != rtype::CNAME
+}
+
+/// Reports whether the name of `search` has records of its type.
+fn has_records(search: ZoneSearch<'_, '_, '_>, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> bool {
+    let ZoneSearch { table, zone, query, qtype, .. } = search;
+    let has_challenge = qtype == rtype::TXT
+        && zone.accepts_updates
+        && table.challenges().get(query.name()).is_some_and(|values| !values.is_empty());
+    if has_challenge {
+        return true;
+    }
+    match search.run(scratch, tie_breaker) {
+        SearchResult::Static { rrset, .. } => rrset.rtype() == qtype,
+        SearchResult::Service { .. } | SearchResult::Explanation { .. } | SearchResult::Unlisted => true,
+        _ => false,
+    }
 }
 
 /// Returns the number of labels of the longest ancestor that exists, or may exist, of a name that does not.
@@ -50,14 +64,19 @@ pub fn closest_encloser(
 ) -> usize {
     let ZoneSearch { table, zone, query, .. } = search;
     let mut ancestor = Question::new();
-    let exists = |labels: &usize| {
-        ancestor.read_name(query.suffix(*labels), 0).expect("a suffix of a name is a name");
-        let search = ZoneSearch { query: &ancestor, qtype: rtype::A, hash: None, entry: None, ..search };
-        !matches!(search.run(scratch, tie_breaker), SearchResult::NxDomain)
-            || zone.accepts_updates && table.challenges().get(ancestor.name()).is_some()
-    };
+    let mut encloser = zone.label_count();
     // From the apex downwards, so that the work does not depend on the length of the question.
-    (zone.label_count() + 1..query.label_count()).take_while(exists).last().unwrap_or(zone.label_count())
+    for labels in zone.label_count() + 1..query.label_count() {
+        ancestor.read_name(query.suffix(labels), 0).expect("a suffix of a name is a name");
+        let search = ZoneSearch { query: &ancestor, qtype: rtype::A, hash: None, entry: None, ..search };
+        let exists = !matches!(search.run(scratch, tie_breaker), SearchResult::NxDomain)
+            || zone.accepts_updates && table.challenges().get(ancestor.name()).is_some();
+        if !exists {
+            break;
+        }
+        encloser = labels;
+    }
+    encloser
 }
 
 /// Returns the priority of a name that exists or matches a wildcard, or of the owner that denies a wildcard.
@@ -65,30 +84,44 @@ pub fn closest_encloser(
 pub fn classify(table: &PinnedTable<'_>, zone: &Zone, client_context: ClientContext<'_>, owner: &[u8]) -> NameClass {
     // Each encloser has one denial of its wildcard, so that record is as frequent as the encloser.
     let name = owner.strip_prefix(b"\x02)\xFF").unwrap_or(owner);
-    let relative = |name: &[u8]| name.len().saturating_sub(zone.apex().as_wire().len());
-    let is_service = |name: &[u8]| {
-        let relative = &name[..relative(name)];
-        !relative.is_empty() && table.service(table.hash_name(zone, relative), zone, relative).is_some()
-    };
-    // The names of ports, clusters and pods have up to two more labels than their service. Only a wildcard of the zone file
-    // can make other names exist there. The wildcards of host names have no such limit.
-    let ancestors = NameLabels::new(name).take(2).scan(name, |rest, label| {
-        *rest = &rest[1 + label.len()..];
-        Some(*rest)
-    });
-    let has_wildcard = |parent: &[u8]| zone.node(&[b"\x01*", parent].concat()).is_some();
-    let is_below_service = !zone.has_hosts() && ancestors.take_while(|parent| !has_wildcard(parent)).any(is_service);
+    let relative = without_apex(name, zone);
+    let is_below_service = !zone.has_hosts() && is_below_service(table, zone, name);
     let is_challenge = zone.accepts_updates && table.challenges().get(name).is_some();
-    let relative = &name[..relative(name)];
-    let has_names_below = || table.has_namespace(zone, if zone.has_hosts() { name } else { relative }, client_context);
-    match relative.is_empty()
+    let is_stored = relative.is_empty()
         || zone.node(name).is_some()
-        || is_service(name)
+        || is_service(table, zone, name)
         || is_challenge
         || is_below_service
-        || has_names_below()
-    {
-        true => NameClass::Stored,
-        false => NameClass::Invented,
+        || table.has_namespace(zone, if zone.has_hosts() { name } else { relative }, client_context);
+    if is_stored { NameClass::Stored } else { NameClass::Invented }
+}
+
+/// Returns the labels of `name` before the apex. The result is empty for the apex and its ancestors.
+fn without_apex<'n>(name: &'n [u8], zone: &Zone) -> &'n [u8] {
+    &name[..name.len().saturating_sub(zone.apex().as_wire().len())]
+}
+
+/// Reports whether a service or host name has the absolute `name`, in any view.
+fn is_service(table: &PinnedTable<'_>, zone: &Zone, name: &[u8]) -> bool {
+    let relative = without_apex(name, zone);
+    !relative.is_empty() && table.service(table.hash_name(zone, relative), zone, relative).is_some()
+}
+
+/// Reports whether an existing `name` is that of a port, cluster or pod.
+///
+/// These have up to two more labels than their service. Only a wildcard of the zone file can make other names exist there.
+/// The wildcards of host names have no such limit, so the zone must not have host names.
+fn is_below_service(table: &PinnedTable<'_>, zone: &Zone, name: &[u8]) -> bool {
+    let mut ancestor = name;
+    for label in NameLabels::new(name).take(2) {
+        ancestor = &ancestor[1 + label.len()..];
+        let has_wildcard = zone.node(&[b"\x01*", ancestor].concat()).is_some();
+        if has_wildcard {
+            return false;
+        }
+        if is_service(table, zone, ancestor) {
+            return true;
+        }
     }
+    false
 }
