@@ -31,16 +31,26 @@ pub(crate) struct Signature {
     pub octets: [u8; SIGNATURE_LENGTH],
 }
 
+impl Signature {
+    /// Returns the seconds from the inception to the Unix time `now`.
+    #[inline]
+    fn age(&self, now: u32) -> u32 {
+        // The subtraction wraps if the clock was set back, which makes the signature too old.
+        now.wrapping_sub(self.inception)
+    }
+}
+
 /// Checks that all records of a zone file can be signed. The error names the first one that cannot.
 pub fn check_zone_data(zone: &ZoneData) -> Result<(), String> {
     /// Obsolete types whose data has names that must be signed in lower case (RFC 4034 section 6.2), but is not parsed.
     const OBSOLETE_TYPES: [u16; 9] = [3, 4, 7, 8, 9, 14, 26, 30, 38];
-    zone.sets.iter().try_for_each(|(owner, sets)| {
+    for (owner, sets) in &zone.sets {
         let problem = match sets.iter().find(|set| OBSOLETE_TYPES.contains(&set.rtype)) {
             Some(set) => format!("a record of the obsolete type {}", set.rtype),
             None if owner.labels().any(is_reserved_label) => "the octet 0 or 255".to_owned(),
-            None => return Ok(()),
+            None => continue,
         };
-        Err(format!("the zone {} cannot be signed: {owner} has {problem}", zone.apex))
-    })
+        return Err(format!("the zone {} cannot be signed: {owner} has {problem}", zone.apex));
+    }
+    Ok(())
 }

@@ -60,7 +60,7 @@ impl CacheEntry {
         for (part, word) in octets.as_chunks_mut().0.iter_mut().zip(&self.signature) {
             *part = word.load(Relaxed).to_ne_bytes();
         }
-        let has_key = words(key).zip(&self.key).all(|(word, own)| word == own.load(Relaxed));
+        let has_key = words(key).zip(&self.key).all(|(word, stored)| word == stored.load(Relaxed));
         fence(Acquire);
         let is_valid = has_key && usize::from((state >> 32) as u8) == key.len() && self.state.load(Relaxed) == state;
         is_valid.then_some(Signature { inception: state as u32, octets })
@@ -70,8 +70,11 @@ impl CacheEntry {
         let writes = (self.state.load(Relaxed) >> 40).wrapping_add(1) << 40;
         self.state.store(writes, Relaxed);
         fence(Release);
-        for (octets, own) in [(&signature.octets[..], &self.signature[..]), (key, &self.key[..])] {
-            words(octets).zip(own).for_each(|(word, own)| own.store(word, Relaxed));
+        for (word, stored) in words(&signature.octets).zip(&self.signature) {
+            stored.store(word, Relaxed);
+        }
+        for (word, stored) in words(key).zip(&self.key) {
+            stored.store(word, Relaxed);
         }
         self.state.store(writes | (key.len() as u64) << 32 | u64::from(signature.inception), Release);
     }
@@ -116,14 +119,20 @@ impl SignatureCache {
     pub fn insert(&self, hash: u64, key: &[u8], signature: Signature) {
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((entry, _)) = self.find(hash, key) {
-            return entry.write(key, signature);
+            entry.write(key, signature);
+            return;
         }
+
         let (ways, tag) = self.bucket(hash);
-        let unused = ways.iter().find(|way| way.load(Relaxed) == 0);
-        // The octets of a signature look random.
-        let way = unused.unwrap_or(&ways[usize::from(signature.octets[1]) % WAYS]);
-        let index = if unused.is_some() { *used } else { (way.load(Relaxed) & INDEX_MASK) as usize };
-        *used += usize::from(unused.is_some());
+        let (way, index) = if let Some(unused) = ways.iter().find(|way| way.load(Relaxed) == 0) {
+            let index = *used;
+            *used += 1;
+            (unused, index)
+        } else {
+            // The bucket is full, so a random entry is replaced. The octets of a signature look random.
+            let replaced = &ways[usize::from(signature.octets[1]) % WAYS];
+            (replaced, (replaced.load(Relaxed) & INDEX_MASK) as usize)
+        };
         let chunk = self.chunks[index / CHUNK]
             .get_or_init(|| into_huge_pages((0..CHUNK).map(|_| CacheEntry::default()).collect()));
         chunk[index % CHUNK].write(key, signature);

@@ -122,10 +122,10 @@ impl ZoneKeys {
     /// record of either (RFC 7344 section 4.1). Each algorithm signs all sets (RFC 4035 section 2.2).
     #[inline]
     pub(crate) fn signers(&self, rtype: u16) -> impl Iterator<Item = &SigningKey> {
-        let signs = move |other: &&SigningKey| {
-            matches!(rtype, rtype::DNSKEY | rtype::CDS | rtype::CDNSKEY) || other.algorithm != self.active.algorithm
-        };
-        std::iter::once(&self.active).chain(self.other.as_ref().filter(signs))
+        let second = self.other.as_ref().filter(|key| {
+            matches!(rtype, rtype::DNSKEY | rtype::CDS | rtype::CDNSKEY) || key.algorithm != self.active.algorithm
+        });
+        std::iter::once(&self.active).chain(second)
     }
 
     /// Returns the DNSKEY, CDS and CDNSKEY records at the apex of `zone`. `foreign` are the keys of another signer (RFC 8901).

@@ -42,12 +42,12 @@ impl CanonicalRrset {
             self.ranges.push((at as u16 + 10, end as u16));
             at = end;
         }
-        let rdata = |(start, end): (u16, u16)| &records[usize::from(start) + 2..usize::from(end)];
         if self.ranges.len() > 1 {
             // Most data differs in its first octets, and iterators compare these faster than a call of `memcmp`.
-            self.ranges.sort_unstable_by(|a, b| rdata(*a).iter().cmp(rdata(*b)));
-            self.ranges.dedup_by(|a, b| rdata(*a).iter().eq(rdata(*b)));
+            self.ranges.sort_unstable_by(|a, b| rdata_of(records, *a).iter().cmp(rdata_of(records, *b)));
+            self.ranges.dedup_by(|a, b| rdata_of(records, *a).iter().eq(rdata_of(records, *b)));
         }
+
         // RFC 4034 section 3.1.3: a leading asterisk does not count.
         let labels = NameLabels::new(owner).count() - usize::from(owner.starts_with(b"\x01*"));
         let mut head = [0; HEAD];
@@ -58,9 +58,9 @@ impl CanonicalRrset {
         self.octets.extend_from_slice(&head);
         self.octets.extend_from_slice(owner);
         self.owner_length = owner.len();
-        self.ranges
-            .iter()
-            .for_each(|(start, end)| self.octets.extend_from_slice(&records[usize::from(*start)..usize::from(*end)]));
+        for &(start, end) in &self.ranges {
+            self.octets.extend_from_slice(&records[usize::from(start)..usize::from(end)]);
+        }
         ttl
     }
 
@@ -83,12 +83,15 @@ impl CanonicalRrset {
     /// Returns the RDATA of the RRSIG record before the signer's name (RFC 4034 section 3.1).
     #[inline]
     pub fn rrsig_header(&self, key: &SigningKey, inception: u32) -> [u8; RRSIG_HEADER] {
-        let [.., type_high, type_low, a, b, c, d, labels, _] =
+        let [.., type_high, type_low, ttl_0, ttl_1, ttl_2, ttl_3, labels, _] =
             *self.octets.first_chunk::<HEAD>().expect("a set was read");
+        let ttl = u32::from_be_bytes([ttl_0, ttl_1, ttl_2, ttl_3]);
         // A month is more than resolvers cache anything.
-        let expiration = inception.wrapping_add(VALIDITY + u32::from_be_bytes([a, b, c, d]).min(30 * 86_400));
+        let expiration = inception.wrapping_add(VALIDITY + ttl.min(30 * 86_400));
+
         let mut header = [0; RRSIG_HEADER];
-        header[..8].copy_from_slice(&[type_high, type_low, key.algorithm as u8, labels, a, b, c, d]);
+        header[..4].copy_from_slice(&[type_high, type_low, key.algorithm as u8, labels]);
+        header[4..8].copy_from_slice(&ttl.to_be_bytes());
         header[8..12].copy_from_slice(&expiration.to_be_bytes());
         header[12..16].copy_from_slice(&inception.to_be_bytes());
         header[16..].copy_from_slice(&key.tag.to_be_bytes());
@@ -109,4 +112,10 @@ impl CanonicalRrset {
         }
         data
     }
+}
+
+/// Returns the RDATA in one of [`CanonicalRrset::ranges`], without its length.
+#[inline]
+fn rdata_of(records: &[u8], (start, end): (u16, u16)) -> &[u8] {
+    &records[usize::from(start) + 2..usize::from(end)]
 }

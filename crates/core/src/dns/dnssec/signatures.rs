@@ -100,14 +100,15 @@ impl Signatures {
         let mut hasher = self.hasher.build_hasher();
         hasher.write(cache_key);
         let hash = hasher.finish();
+
         let now = request.now.as_secs() as u32;
-        // The subtraction wraps if the clock was set back, which makes the signature too old.
-        let age = |signature: &Signature| now.wrapping_sub(signature.inception);
         let cached = self.caches[0].get(hash, cache_key).or_else(|| self.caches[1].get(hash, cache_key));
         // The hash spreads the renewals over a day.
-        if let Some(signature) = cached.filter(|signature| age(signature) < DAY + (hash >> 16) as u16 as u32) {
+        if let Some(signature) = cached.filter(|signature| signature.age(now) < DAY + (hash >> 16) as u16 as u32) {
             return Ok(signature);
         }
+
+        // The key is copied, because it borrows `rrset` mutably.
         let cache_key = &mut buffer[..cache_key.len()];
         cache_key.copy_from_slice(long.as_ref().map_or(whole, AsRef::as_ref));
         let class = classify(rrset.owner());
@@ -117,7 +118,7 @@ impl Signatures {
             let is_stored = class == NameClass::Stored || self.caches[0].get(hash, cache_key).is_some();
             self.caches[usize::from(!is_stored)].insert(hash, cache_key, signature);
         }
-        signature.or_else(|error| cached.filter(|signature| age(signature) < MAX_AGE).ok_or(error))
+        signature.or_else(|error| cached.filter(|signature| signature.age(now) < MAX_AGE).ok_or(error))
     }
 
     /// Signs a record set if the budget permits it.
@@ -132,12 +133,7 @@ impl Signatures {
         let now = request.now.as_nanos() as u64;
         let cost = 1_000_000_000 / u64::from(request.per_second);
         let max_debt = MAX_DEBT[class as usize][usize::from(request.is_tcp)].as_nanos() as u64;
-        let pay = |paid_at: u64| {
-            // A debt above all limits means that the clock was set back.
-            let debt = Some(paid_at.saturating_sub(now)).filter(|debt| *debt <= 3_000_000_000).unwrap_or(0);
-            (debt <= max_debt).then_some(now + debt + cost)
-        };
-        if self.usage.paid_at.fetch_update(Relaxed, Relaxed, pay).is_err() {
+        if self.usage.paid_at.fetch_update(Relaxed, Relaxed, |paid_at| charge(paid_at, now, cost, max_debt)).is_err() {
             self.usage.refused[class as usize].fetch_add(1, Relaxed);
             return Err(SigningError::OverBudget);
         }
@@ -157,4 +153,15 @@ impl Signatures {
             scrape.counter("signpost_dnssec_over_budget_total", help, labels, refused[class as usize].load(Relaxed));
         }
     }
+}
+
+/// Returns the next value of [`Usage::paid_at`] after a signature, or `None` if the debt exceeds `max_debt`. All values are
+/// in nanoseconds.
+fn charge(paid_at: u64, now: u64, cost: u64, max_debt: u64) -> Option<u64> {
+    let mut debt = paid_at.saturating_sub(now);
+    // A debt above all limits means that the clock was set back.
+    if debt > 3_000_000_000 {
+        debt = 0;
+    }
+    (debt <= max_debt).then_some(now + debt + cost)
 }

@@ -67,13 +67,13 @@ impl Datagram<'_> {
     #[inline]
     pub fn admit(&self) -> Result<IpAddr, DatagramDrop> {
         let source = self.source.ip();
-        let group = match source {
-            IpAddr::V4(a) => a.is_broadcast() || a.is_multicast(),
-            IpAddr::V6(a) => a.is_multicast(),
+        let is_group = match source {
+            IpAddr::V4(address) => address.is_broadcast() || address.is_multicast(),
+            IpAddr::V6(address) => address.is_multicast(),
         };
         if self.source.port() == 0 {
             Err(DatagramDrop::SourcePort)
-        } else if group || source.is_unspecified() {
+        } else if is_group || source.is_unspecified() {
             Err(DatagramDrop::SourceAddress)
         } else if self.is_group_destination {
             Err(DatagramDrop::DestinationAddress)

@@ -91,12 +91,14 @@ impl PlainQuery {
         if message[2] & 0xF8 != 0 || counts >> 48 != 1 {
             return None;
         }
+
         self.copy_lowercase_half(message, 0);
         let (prefix, (zone, octets)) =
             match self.service_labels().and_then(|(prefix, rest)| Some((prefix, zone(rest, true)?))) {
                 Some(found) => found,
                 None => self.walk_labels(message, &zone)?,
             };
+
         // A zone's name ends within `name`, which is shorter than 256 octets, so the end is within the buffer.
         self.length = (prefix.last_two.end() + octets) as u8;
         let end = HEADER_LENGTH + usize::from(self.length);
@@ -127,11 +129,12 @@ impl PlainQuery {
     /// Returns the offset after the two labels at offset `start` of the name; `None` if invalid or beyond [`HALF_NAME`].
     #[inline(always)]
     fn end_of_two_labels(&self, start: usize) -> Option<usize> {
-        let length = |at: usize| usize::from(self.name[at % HALF_NAME]);
-        let second = start + 1 + length(start);
-        let end = second + 1 + length(second);
+        let first_length = usize::from(self.name[start % HALF_NAME]);
+        let second = start + 1 + first_length;
+        let second_length = usize::from(self.name[second % HALF_NAME]);
+        let end = second + 1 + second_length;
         // 0 is the root, and values above 63 are compression pointers or unused label types.
-        let are_labels = length(start).wrapping_sub(1) < 63 && length(second).wrapping_sub(1) < 63;
+        let are_labels = first_length.wrapping_sub(1) < 63 && second_length.wrapping_sub(1) < 63;
         (are_labels && end <= HALF_NAME).then_some(end)
     }
 
@@ -156,7 +159,9 @@ impl PlainQuery {
                 return Some((NamePrefix { labels, last_two }, found));
             }
             let Some(&length @ 1..=63) = rest.first() else { break };
-            (start, last, end) = (last, end, end + 1 + usize::from(length));
+            start = last;
+            last = end;
+            end += 1 + usize::from(length);
         }
         None
     }

@@ -142,7 +142,8 @@ impl Question {
             }
             return None;
         };
-        (self.labels, self.length) = (labels, length);
+        self.labels = labels;
+        self.length = length;
         copy_lowercase(&room[..length], &mut self.name);
         Some(at + length)
     }
@@ -196,7 +197,10 @@ pub fn parse(message: &[u8], query: &mut Question, request: &mut RequestHeader) 
     if message[2] & 0x80 != 0 {
         return Err(DropReason::Response);
     }
-    (request.opcode, request.edns, request.format_error) = (message[2] >> 3 & 0x0F, None, None);
+
+    request.opcode = message[2] >> 3 & 0x0F;
+    request.edns = None;
+    request.format_error = None;
     query.end = HEADER_LENGTH;
     if read_u16(message, 4) != 1 || read_question(message, query).is_none() {
         cold_path();
@@ -209,7 +213,8 @@ pub fn parse(message: &[u8], query: &mut Question, request: &mut RequestHeader) 
         });
         return Ok(());
     }
-    if message[6..HEADER_LENGTH] != [0; 6] && read_additional(message, query.end, &mut request.edns).is_none() {
+    let has_records = message[6..HEADER_LENGTH] != [0; 6];
+    if has_records && read_additional(message, query.end, &mut request.edns).is_none() {
         request.format_error = Some(FormatError::Records);
     }
     Ok(())

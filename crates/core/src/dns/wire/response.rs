@@ -209,7 +209,9 @@ impl<'a> MessageWriter<'a> {
     /// Turns the response into one without records that has this response code and TC bit.
     pub fn abandon(&mut self, rcode: Rcode, truncated: bool) {
         self.clear();
-        (self.rcode, self.truncated, self.authoritative) = (rcode, truncated, rcode == Rcode::NoError);
+        self.rcode = rcode;
+        self.truncated = truncated;
+        self.authoritative = rcode == Rcode::NoError;
     }
 
     pub fn is_truncated(&self) -> bool {
@@ -242,12 +244,16 @@ impl<'a> MessageWriter<'a> {
         let payload = (MAX_UDP_PAYLOAD as u16).to_be_bytes();
         let fixed = [0, 0, rtype::OPT as u8, payload[0], payload[1], extended_rcode, 0, dnssec_ok, 0, 0, 0];
         self.put(&fixed);
-        if let (true, Some(server)) = (edns.nsid, self.options.server) {
+        if edns.nsid
+            && let Some(server) = self.options.server
+        {
             self.put(&option::NSID.to_be_bytes());
             self.put(&(server.len() as u16).to_be_bytes());
             self.put(server);
         }
-        if let (true, Some(timeout)) = (edns.keepalive, self.options.keepalive) {
+        if edns.keepalive
+            && let Some(timeout) = self.options.keepalive
+        {
             self.put(&option::TCP_KEEPALIVE.to_be_bytes());
             self.put(&2u16.to_be_bytes());
             self.put(&timeout.to_be_bytes());

@@ -29,7 +29,6 @@ impl<'a> ZoneBuilder<'a> {
         data: Vec<u8>,
         at: EntryPosition,
     ) -> Result<(), ZoneFileFault> {
-        let name = || type_name(rtype);
         if rtype == rtype::SOA && owner != *self.apex {
             return Err(ZoneFileFault::SoaBelowApex { owner, zone: self.apex.clone() });
         }
@@ -38,8 +37,9 @@ impl<'a> ZoneBuilder<'a> {
         }
         let wildcard = owner.labels().next() == Some(b"*");
         if wildcard && matches!(rtype, rtype::NS | rtype::DNAME | rtype::DS) {
-            return Err(ZoneFileFault::Wildcard { owner, rtype: name() });
+            return Err(ZoneFileFault::Wildcard { owner, rtype: type_name(rtype) });
         }
+
         let set = self.sets.entry(owner.clone()).or_default().entry(rtype).or_insert_with(|| ParsedSet {
             at,
             ttl,
@@ -52,17 +52,18 @@ impl<'a> ZoneBuilder<'a> {
             set.mixed_ttl = true;
         }
         let octets = 12 + data.len();
-        if !set.rdatas.insert(data) {
-            self.warnings.push(at, WarningKind::Duplicate { owner, rtype: name() });
+        let is_new = set.rdatas.insert(data);
+        if !is_new {
+            self.warnings.push(at, WarningKind::Duplicate { owner, rtype: type_name(rtype) });
             return Ok(());
         }
         set.octets += octets;
         if set.octets > MAX_SET_OCTETS {
-            return Err(ZoneFileFault::LongSet { owner, rtype: name() });
+            return Err(ZoneFileFault::LongSet { owner, rtype: type_name(rtype) });
         }
         let single = matches!(rtype, rtype::SOA | rtype::CNAME | rtype::DNAME);
         if single && set.rdatas.len() > 1 {
-            return Err(ZoneFileFault::Single { owner, rtype: name() });
+            return Err(ZoneFileFault::Single { owner, rtype: type_name(rtype) });
         }
         Ok(())
     }
@@ -70,8 +71,7 @@ impl<'a> ZoneBuilder<'a> {
     /// Checks the RRsets and converts them to a zone. `files` are those that positions refer to.
     pub fn finish(self, files: &[PathBuf]) -> Result<ZoneData, LocatedFault> {
         let ZoneBuilder { apex, sets, mut warnings } = self;
-        let at_apex = |rtype| sets.get(apex).and_then(|types| types.get(&rtype));
-        let soa = at_apex(rtype::SOA)
+        let soa = find_set(&sets, apex, rtype::SOA)
             .ok_or_else(|| (EntryPosition::WHOLE_ZONE, ZoneFileFault::NoSoa { zone: apex.clone() }))?;
         let soa_data = soa.rdatas.first().expect("every parsed RRset has a record").clone();
         let soa = Soa {
@@ -81,9 +81,10 @@ impl<'a> ZoneBuilder<'a> {
             rdata: soa_data,
         };
         check_cnames(&sets)?;
-        if at_apex(rtype::NS).is_none() {
+        if find_set(&sets, apex, rtype::NS).is_none() {
             return Err((EntryPosition::WHOLE_ZONE, ZoneFileFault::NoNs { zone: apex.clone() }));
         }
+
         for (owner, types) in &sets {
             for (&rtype, set) in types.iter().filter(|(_, set)| set.mixed_ttl) {
                 let kind = WarningKind::MixedTtl { owner: owner.clone(), rtype: type_name(rtype), ttl: set.ttl };
@@ -92,6 +93,7 @@ impl<'a> ZoneBuilder<'a> {
         }
         warn_of_occluded_data(apex, &sets, &mut warnings);
         warn_of_unreachable_name_servers(apex, &sets, &mut warnings);
+
         let sets = sets.into_iter().map(|(owner, types)| {
             let sets = types.into_iter().map(|(rtype, set)| RrSet {
                 rtype,
@@ -138,6 +140,10 @@ struct ParsedSet {
 }
 
 type ParsedSets = BTreeMap<Name, BTreeMap<u16, ParsedSet>>;
+
+fn find_set<'a>(sets: &'a ParsedSets, owner: &Name, rtype: u16) -> Option<&'a ParsedSet> {
+    sets.get(owner)?.get(&rtype)
+}
 
 /// Warnings that the parser has found so far, limited to [`MAX_WARNINGS`].
 #[derive(Default)]
@@ -236,19 +242,18 @@ fn warn_of_unreachable_name_servers(apex: &Name, sets: &ParsedSets, warnings: &m
             if !target.is_at_or_below(apex) {
                 continue;
             }
-            let there = sets.get(&target);
-            let has = |rtype| there.is_some_and(|types| types.contains_key(&rtype));
-            if has(rtype::CNAME) {
+            if find_set(sets, &target, rtype::CNAME).is_some() {
                 warnings.push(ns.at, WarningKind::NsIsAlias { owner: owner.clone(), target });
                 continue;
             }
             // The address of a server inside another child zone may be in that zone.
             let cut = match find_cut_above(apex, sets, &target) {
                 Some((cut, _)) => Some(cut),
-                None => (target != *apex && has(rtype::NS)).then(|| target.clone()),
+                None => (target != *apex && find_set(sets, &target, rtype::NS).is_some()).then(|| target.clone()),
             };
             let foreign = cut.is_some_and(|cut| cut != *owner);
-            if !has(rtype::A) && !has(rtype::AAAA) && !foreign {
+            let has_address = [rtype::A, rtype::AAAA].into_iter().any(|rtype| find_set(sets, &target, rtype).is_some());
+            if !has_address && !foreign {
                 warnings.push(ns.at, WarningKind::NoAddress { owner: owner.clone(), target });
             }
         }

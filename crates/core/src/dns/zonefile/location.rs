@@ -55,7 +55,9 @@ fn parse_angle<'a, 'w>(words: &'w [&'a str], directions: [&str; 2], limit: u32) 
     let minutes = number::<u32>(minutes).filter(|minutes| *minutes < 60)?;
     let milliseconds = u32::try_from(parse_decimal(seconds, 3)?).ok().filter(|value| *value < 60_000)?;
     let angle = (degrees * 60 + minutes) * 60_000 + milliseconds;
-    let angle = (angle <= limit * 3_600_000).then_some(angle)?;
+    if angle > limit * 3_600_000 {
+        return None;
+    }
     let is_positive = words[end].eq_ignore_ascii_case(directions[0]);
     Some((if is_positive { EQUATOR + angle } else { EQUATOR - angle }, &words[end + 1..]))
 }

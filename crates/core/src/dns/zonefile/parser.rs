@@ -14,7 +14,6 @@ use super::{
 };
 use crate::dns::names::Name;
 use crate::dns::wire::rtype;
-use crate::text::{MAX_QUOTED, clip};
 
 /// Function that returns the start of a file, up to a number of bytes.
 pub type ReadFile = fn(&Path, u64) -> Result<Vec<u8>, ZoneFileFault>;
@@ -49,8 +48,8 @@ fn read_text(read: ReadFile, path: &Path, limit: u64) -> Result<String, (Option<
     if octets.len() as u64 > limit {
         return Err((None, ZoneFileFault::LongFile));
     }
-    String::from_utf8(octets).map_err(|e| {
-        let line = text::line_of(e.as_bytes(), e.utf8_error().valid_up_to());
+    String::from_utf8(octets).map_err(|error| {
+        let line = text::line_of(error.as_bytes(), error.utf8_error().valid_up_to());
         (Some(line), ZoneFileFault::NotUtf8)
     })
 }
@@ -101,17 +100,19 @@ impl<'a> ZoneParser<'a> {
 
     fn read_file(&mut self, text: &str, file: usize) -> Result<(), LocatedFault> {
         let mut entries = EntryReader::new(text);
-        let at = |(line, reason)| (EntryPosition { file, line: Some(line) }, reason);
-        while let Some(entry) = entries.next_entry().map_err(at)? {
+        while let Some(entry) = entries.next_entry().map_err(|fault| in_file(file, fault))? {
             let first = entry.tokens[0];
             if entry.inherits_owner || first.quoted || !first.raw.starts_with('$') {
-                self.add_record(&entry, file).map_err(at)?;
+                self.add_record(&entry, file).map_err(|fault| in_file(file, fault))?;
                 continue;
             }
             match first.raw.to_ascii_uppercase().as_str() {
                 "$INCLUDE" => self.include(&entry.tokens, file)?,
-                "$GENERATE" => self.generate(&entry.tokens, file).map_err(at)?,
-                directive => self.apply_setting(directive, &entry.tokens).map_err(|reason| at((first.line, reason)))?,
+                "$GENERATE" => self.generate(&entry.tokens, file).map_err(|fault| in_file(file, fault))?,
+                directive => {
+                    self.apply_setting(directive, &entry.tokens)
+                        .map_err(|reason| in_file(file, (first.line, reason)))?;
+                }
             }
         }
         Ok(())
@@ -129,11 +130,11 @@ impl<'a> ZoneParser<'a> {
                 self.origin = text::parse_name(value.ok_or(bad)?, &self.origin)?;
             }
             "$TTL" => {
-                let ttl = value.and_then(|v| text::parse_seconds(v.raw)).filter(|t| *t <= MAX_TTL);
+                let ttl = value.and_then(|value| text::parse_seconds(value.raw)).filter(|ttl| *ttl <= MAX_TTL);
                 let expected = "one time from 0 to 2147483647 s, like 300 or 5m";
                 self.default_ttl = Some(ttl.ok_or(ZoneFileFault::BadDirective { directive: "$TTL", expected })?);
             }
-            _ => return Err(ZoneFileFault::UnknownDirective { found: clip(tokens[0].raw, MAX_QUOTED) }),
+            _ => return Err(ZoneFileFault::UnknownDirective { found: tokens[0].excerpt() }),
         }
         Ok(())
     }
@@ -141,64 +142,65 @@ impl<'a> ZoneParser<'a> {
     /// Handles `$INCLUDE`: parses the named file, starting with the current origin and owner name. Both are restored
     /// afterwards (RFC 1035 section 5.1 for the origin). A `$TTL` in the included file stays in effect, as in BIND.
     fn include(&mut self, tokens: &[Token<'_>], file: usize) -> Result<(), LocatedFault> {
-        let at = |reason| (EntryPosition { file, line: Some(tokens[0].line) }, reason);
+        let at = EntryPosition { file, line: Some(tokens[0].line) };
         let (name, origin) = match tokens {
             [_, name] => (name, None),
             [_, name, origin] => (name, Some(origin)),
             _ => {
                 let expected = "a file, and optionally the origin of its names";
-                return Err(at(ZoneFileFault::BadDirective { directive: "$INCLUDE", expected }));
+                return Err((at, ZoneFileFault::BadDirective { directive: "$INCLUDE", expected }));
             }
         };
         if self.include_depth == MAX_INCLUDE_DEPTH {
-            return Err(at(ZoneFileFault::DeepInclude));
+            return Err((at, ZoneFileFault::DeepInclude));
         }
         if self.files.len() > MAX_INCLUDED_FILES {
-            return Err(at(ZoneFileFault::ManyIncludes));
+            return Err((at, ZoneFileFault::ManyIncludes));
         }
-        let name = text::parse_string(name).map_err(at)?;
+
+        let name = text::parse_string(name).map_err(|reason| (at, reason))?;
         let directory = self.files[file].parent().unwrap_or(Path::new(""));
         let path = directory.join(OsStr::from_bytes(&name));
         let included = self.files.len();
         let text = read_text(self.read, &path, self.remaining_size).map_err(|(line, reason)| match reason {
-            ZoneFileFault::Unopened { why } => at(ZoneFileFault::UnopenedInclude { path: path.clone(), why }),
+            ZoneFileFault::Unopened { why } => (at, ZoneFileFault::UnopenedInclude { path: path.clone(), why }),
             ZoneFileFault::NotAFile => {
                 let why = "it is not a regular file".to_owned();
-                at(ZoneFileFault::UnopenedInclude { path: path.clone(), why })
+                (at, ZoneFileFault::UnopenedInclude { path: path.clone(), why })
             }
             reason => (EntryPosition { file: included, line }, reason),
         });
+        // The file is listed even if it cannot be read, because the error can refer to one of its lines.
         self.files.push(path);
         let text = text?;
         self.remaining_size -= text.len() as u64;
+
         let outer_origin = self.origin.clone();
         let outer_owner = self.owner.clone();
         if let Some(origin) = origin {
-            self.origin = text::parse_name(origin, &self.origin).map_err(at)?;
+            self.origin = text::parse_name(origin, &self.origin).map_err(|reason| (at, reason))?;
         }
         self.include_depth += 1;
         self.read_file(&text, included)?;
         self.include_depth -= 1;
-        (self.origin, self.owner) = (outer_origin, outer_owner);
+        self.origin = outer_origin;
+        self.owner = outer_owner;
         Ok(())
     }
 
     /// Adds the records of `$GENERATE RANGE OWNER [TTL] [CLASS] TYPE DATA`.
     fn generate(&mut self, tokens: &[Token<'_>], file: usize) -> Result<(), (u32, ZoneFileFault)> {
         let line = tokens[0].line;
-        let at = |reason| (line, reason);
-        let expected = "a range, an owner, a type and data, like 1-9 host-$ A 192.0.2.$";
-        let bad = || at(ZoneFileFault::BadDirective { directive: "$GENERATE", expected });
-        let [_, range, owner, _, _, ..] = tokens else { return Err(bad()) };
+        let [_, range, owner, _, _, ..] = tokens else { return Err(bad_generate(line)) };
         if owner.quoted {
-            return Err(bad());
+            return Err(bad_generate(line));
         }
-        let range = generate::parse_range(range.raw).ok_or_else(bad)?;
-        let head = self.parse_record_header(tokens, 3).map_err(at)?;
+        let range = generate::parse_range(range.raw).ok_or_else(|| bad_generate(line))?;
+        let head = self.parse_record_header(tokens, 3).map_err(|reason| (line, reason))?;
         let template = generate::template(owner, &tokens[3..head.data], &tokens[head.data..]);
         for number in range {
-            let text = generate::substitute(&template, number).ok_or_else(bad)?;
-            let entry = EntryReader::starting_at(&text, line).next_entry()?.ok_or_else(bad)?;
+            let text = generate::substitute(&template, number).ok_or_else(|| bad_generate(line))?;
+            let entry = EntryReader::starting_at(&text, line).next_entry()?.ok_or_else(|| bad_generate(line))?;
             self.add_record(&entry, file)?;
         }
         Ok(())
@@ -219,7 +221,7 @@ impl<'a> ZoneParser<'a> {
             self.parse_record_header(tokens, usize::from(!entry.inherits_owner)).map_err(|reason| (line, reason))?;
         let data = encode(head.rtype, &tokens[head.data..], &self.origin).map_err(|reason| {
             // The line of the data is more precise. If there is no data, the line of the record is used.
-            (tokens.get(head.data).map_or(line, |t| t.line), reason)
+            (tokens.get(head.data).map_or(line, |token| token.line), reason)
         })?;
         let at = EntryPosition { file, line: Some(line) };
         let ttl = self.resolve_ttl(&head, &data, at).map_err(|reason| (line, reason))?;
@@ -234,10 +236,11 @@ impl<'a> ZoneParser<'a> {
         }
         let origin = self.origin.clone();
         let zone = zone.clone();
-        Err(match owner.is_at_or_below(&origin) && !zone.is_at_or_below(&origin) {
-            true => ZoneFileFault::ForeignOrigin { owner, zone, origin },
-            false => ZoneFileFault::OutsideZone { owner, zone },
-        })
+        if owner.is_at_or_below(&origin) && !zone.is_at_or_below(&origin) {
+            Err(ZoneFileFault::ForeignOrigin { owner, zone, origin })
+        } else {
+            Err(ZoneFileFault::OutsideZone { owner, zone })
+        }
     }
 
     /// Parses `[TTL] [class] type`; TTL and class may be in either order.
@@ -247,30 +250,23 @@ impl<'a> ZoneParser<'a> {
         loop {
             let word = tokens.get(at).ok_or(ZoneFileFault::EndBeforeType)?;
             at += 1;
-            let found = || clip(word.raw, MAX_QUOTED);
             if word.quoted {
-                return Err(ZoneFileFault::NoType { found: found() });
+                return Err(ZoneFileFault::NoType { found: word.excerpt() });
             }
             if word.raw.starts_with(|c: char| c.is_ascii_digit()) {
-                let seconds = text::parse_seconds(word.raw).ok_or_else(|| match word.raw.contains(['.', ':']) {
-                    // This is an address: the type is missing, or was taken for the owner.
-                    true => ZoneFileFault::NoType { found: found() },
-                    false => ZoneFileFault::BadTtl { found: found() },
-                })?;
-                if seconds > MAX_TTL {
-                    return Err(ZoneFileFault::BadTtl { found: found() });
-                }
+                let seconds = parse_ttl(word)?;
                 if ttl.replace(seconds).is_some() {
-                    return Err(ZoneFileFault::Twice { found: found() });
+                    return Err(ZoneFileFault::Twice { found: word.excerpt() });
                 }
                 continue;
             }
             match word.raw.to_ascii_uppercase().as_str() {
-                "IN" | "CLASS1" if class => return Err(ZoneFileFault::Twice { found: found() }),
+                "IN" | "CLASS1" if class => return Err(ZoneFileFault::Twice { found: word.excerpt() }),
                 "IN" | "CLASS1" => class = true,
-                "CH" | "HS" | "CS" | "NONE" | "ANY" => return Err(ZoneFileFault::WrongClass { found: found() }),
+                "CH" | "HS" | "CS" | "NONE" | "ANY" => return Err(ZoneFileFault::WrongClass { found: word.excerpt() }),
                 _ => {
-                    let rtype = parse_type(word.raw).ok_or_else(|| ZoneFileFault::NoType { found: found() })??;
+                    let rtype =
+                        parse_type(word.raw).ok_or_else(|| ZoneFileFault::NoType { found: word.excerpt() })??;
                     return Ok(RecordHeader { ttl, rtype, data: at });
                 }
             }
@@ -291,5 +287,26 @@ impl<'a> ZoneParser<'a> {
         self.default_ttl = Some(minimum);
         self.zone.warnings.push(at, WarningKind::TtlFromMinimum { ttl: minimum });
         Ok(minimum)
+    }
+}
+
+/// Adds the index of its `file` to a fault and its line.
+fn in_file(file: usize, (line, reason): (u32, ZoneFileFault)) -> LocatedFault {
+    (EntryPosition { file, line: Some(line) }, reason)
+}
+
+/// Returns the fault for a malformed `$GENERATE` directive at `line`.
+fn bad_generate(line: u32) -> (u32, ZoneFileFault) {
+    let expected = "a range, an owner, a type and data, like 1-9 host-$ A 192.0.2.$";
+    (line, ZoneFileFault::BadDirective { directive: "$GENERATE", expected })
+}
+
+/// Parses a word before the type of a record that begins with a digit.
+fn parse_ttl(word: &Token<'_>) -> Result<u32, ZoneFileFault> {
+    match text::parse_seconds(word.raw) {
+        Some(seconds) if seconds <= MAX_TTL => Ok(seconds),
+        // This is an address: the type is missing, or was taken for the owner.
+        None if word.raw.contains(['.', ':']) => Err(ZoneFileFault::NoType { found: word.excerpt() }),
+        Some(_) | None => Err(ZoneFileFault::BadTtl { found: word.excerpt() }),
     }
 }

@@ -56,7 +56,7 @@ pub(super) fn encode(rtype: u16, words: &[Token<'_>], origin: &Name) -> Result<V
     let format = format_of(rtype);
     let rdata = match (words.split_first(), format) {
         (Some((first, rest)), _) if first.raw == "\\#" && !first.quoted => {
-            let rdata = parse_generic(rtype, rest)?;
+            let rdata = parse_generic(rest).ok_or_else(|| ZoneFileFault::BadGeneric { rtype: type_name(rtype) })?;
             match format {
                 Some(format) => to_canonical(format, &rdata).map_err(|why| refused(rtype, why))?,
                 None => rdata,
@@ -87,7 +87,7 @@ fn encode_fields(
         encode_field(rtype, field, &mut words, origin, &mut out)?;
     }
     match words.next() {
-        Some(extra) => Err(ZoneFileFault::ExtraField { rtype: type_name(rtype), found: clip(extra.raw, MAX_QUOTED) }),
+        Some(extra) => Err(ZoneFileFault::ExtraField { rtype: type_name(rtype), found: extra.excerpt() }),
         None => Ok(out),
     }
 }
@@ -107,7 +107,7 @@ fn encode_field(
             _ => Err(ZoneFileFault::MissingField { rtype: type_name(rtype), field: label }),
         };
     };
-    let bad = |expected| ZoneFileFault::BadField { field: label, found: clip(word.raw, MAX_QUOTED), expected };
+    let bad = |expected| ZoneFileFault::BadField { field: label, found: word.excerpt(), expected };
     match field {
         RdataField::V4 => {
             let address: Ipv4Addr = word.raw.parse().map_err(|_| bad("an IPv4 address like 192.0.2.1"))?;
@@ -127,7 +127,7 @@ fn encode_field(
             out.extend(value.to_be_bytes());
         }
         RdataField::Seconds => {
-            let value = text::parse_seconds(word.raw).filter(|s| *s <= MAX_TTL);
+            let value = text::parse_seconds(word.raw).filter(|seconds| *seconds <= MAX_TTL);
             out.extend(value.ok_or_else(|| bad("a time like 3600 or 1h, at most 2147483647 s"))?.to_be_bytes());
         }
         RdataField::Name => out.extend_from_slice(text::parse_name(word, origin)?.as_wire()),
@@ -160,14 +160,15 @@ fn encode_field(
             out.extend(value.ok_or_else(|| bad("a number from 0 to 65535, or a name like PKIX"))?.to_be_bytes());
         }
         RdataField::Types => {
-            let parse = |word: &Token<'_>| {
-                type_number(word.raw).ok_or_else(|| ZoneFileFault::BadField {
-                    field: label,
-                    found: clip(word.raw, MAX_QUOTED),
-                    expected: "a record type like AAAA",
-                })
-            };
-            push_type_bitmap(out, &mut std::iter::once(word).chain(words).map(parse).collect::<Result<Vec<_>, _>>()?);
+            let mut numbers = Vec::new();
+            for word in std::iter::once(word).chain(words) {
+                let Some(number) = type_number(word.raw) else {
+                    let expected = "a record type like AAAA";
+                    return Err(ZoneFileFault::BadField { field: label, found: word.excerpt(), expected });
+                };
+                numbers.push(number);
+            }
+            push_type_bitmap(out, &mut numbers);
         }
         RdataField::Location => {
             let words: Vec<&str> = std::iter::once(word).chain(words).map(|word| word.raw).collect();
@@ -187,13 +188,12 @@ fn encode_field(
 }
 
 /// Parses data in the generic format of RFC 3597 section 5: `\# <length> <hexadecimal digits>`.
-fn parse_generic(rtype: u16, words: &[Token<'_>]) -> Result<Vec<u8>, ZoneFileFault> {
-    let bad = || ZoneFileFault::BadGeneric { rtype: type_name(rtype) };
-    let (length, digits) = words.split_first().ok_or_else(bad)?;
-    let length: u16 = number(length.raw).ok_or_else(bad)?;
-    let digits: String = digits.iter().map(|w| w.raw).collect();
-    let octets = if digits.is_empty() { Vec::new() } else { hex(&digits).ok_or_else(bad)? };
-    if octets.len() == usize::from(length) { Ok(octets) } else { Err(bad()) }
+fn parse_generic(words: &[Token<'_>]) -> Option<Vec<u8>> {
+    let (length, digits) = words.split_first()?;
+    let length: u16 = number(length.raw)?;
+    let digits: String = digits.iter().map(|word| word.raw).collect();
+    let octets = if digits.is_empty() { Vec::new() } else { hex(&digits)? };
+    (octets.len() == usize::from(length)).then_some(octets)
 }
 
 /// Validates RDATA in wire format, and returns it with its domain names in lower case.
@@ -222,7 +222,6 @@ fn to_canonical(format: RdataFormat, rdata: &[u8]) -> Result<Vec<u8>, String> {
 /// Returns the length of the field at the start of `octets`, or `None` if its content is invalid. The length may
 /// exceed that of `octets`.
 fn field_length(field: RdataField, octets: &[u8]) -> Option<usize> {
-    let string = |at: usize| octets.get(at).map(|length| 1 + usize::from(*length));
     match field {
         RdataField::U8 | RdataField::Algorithm => Some(1),
         RdataField::U16 | RdataField::CertificateType => Some(2),
@@ -231,20 +230,20 @@ fn field_length(field: RdataField, octets: &[u8]) -> Option<usize> {
         RdataField::Name => {
             let mut at = 0;
             while octets.get(at).is_some_and(|length| *length > 0) {
-                at += string(at)?;
+                at += string_length(octets, at)?;
             }
             Name::from_wire(octets.get(..=at)?).ok().map(|_| at + 1)
         }
-        RdataField::Text => string(0),
+        RdataField::Text => string_length(octets, 0),
         RdataField::Texts => {
-            let mut at = string(0)?;
+            let mut at = string_length(octets, 0)?;
             while at < octets.len() {
-                at += string(at)?;
+                at += string_length(octets, at)?;
             }
             Some(at)
         }
         RdataField::Tag => {
-            let length = string(0).filter(|length| *length > 1)?;
+            let length = string_length(octets, 0).filter(|length| *length > 1)?;
             octets.get(1..length)?.iter().all(u8::is_ascii_alphanumeric).then_some(length)
         }
         RdataField::Octets | RdataField::SvcParams => Some(octets.len()),
@@ -255,6 +254,11 @@ fn field_length(field: RdataField, octets: &[u8]) -> Option<usize> {
     }
 }
 
+/// Returns the length of the character-string or label at the offset `at`, including its length octet.
+fn string_length(octets: &[u8], at: usize) -> Option<usize> {
+    octets.get(at).map(|length| 1 + usize::from(*length))
+}
+
 fn is_type_bitmap(mut octets: &[u8]) -> bool {
     let mut previous = None;
     while let [window, length @ 1..=32, rest @ ..] = octets {
@@ -262,7 +266,8 @@ fn is_type_bitmap(mut octets: &[u8]) -> bool {
         if previous >= Some(*window) || bits.last() == Some(&0) {
             return false;
         }
-        (previous, octets) = (Some(*window), rest);
+        previous = Some(*window);
+        octets = rest;
     }
     octets.is_empty()
 }
@@ -276,7 +281,7 @@ fn push_string(out: &mut Vec<u8>, word: &Token<'_>, label: &'static str) -> Resu
     let string = text::parse_string(word)?;
     let length = u8::try_from(string.len()).map_err(|_| ZoneFileFault::BadField {
         field: label,
-        found: clip(word.raw, MAX_QUOTED),
+        found: word.excerpt(),
         expected: "at most 255 octets in one string",
     })?;
     out.push(length);

@@ -8,7 +8,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::text::{Token, number, parse_string, unescape};
-use crate::text::{MAX_QUOTED, clip};
 
 const MANDATORY: u16 = 0;
 const ALPN: u16 = 1;
@@ -44,13 +43,13 @@ pub(super) fn encode<'w, 't: 'w>(words: impl Iterator<Item = &'w Token<'t>>) -> 
             None => (word.raw, None),
         };
         let key = parse_key(name).filter(|_| !word.quoted).ok_or_else(|| {
-            let found = clip(word.raw, MAX_QUOTED);
+            let found = word.excerpt();
             format!("{found:?} is not a parameter like alpn=h2; write unknown keys by number, as in key123=value")
         })?;
-        let value =
-            parse_value(value.unwrap_or_default()).and_then(|value| encode_value(key, value, name)).ok_or_else(
-                || format!("{:?} has a wrong value; expected {}", clip(word.raw, MAX_QUOTED), expected_value(key)),
-            )?;
+        let encoded = parse_value(value.unwrap_or_default()).and_then(|value| encode_value(key, value, name));
+        let Some(value) = encoded else {
+            return Err(format!("{:?} has a wrong value; expected {}", word.excerpt(), expected_value(key)));
+        };
         if parameters.insert(key, value).is_some() {
             return Err(format!("{name} is given twice; remove one"));
         }
@@ -69,10 +68,10 @@ pub(super) fn encode<'w, 't: 'w>(words: impl Iterator<Item = &'w Token<'t>>) -> 
 /// Checks parameters in wire format (RFC 9460 section 2.2).
 pub(super) fn check(mut octets: &[u8]) -> Result<(), String> {
     let mut parameters: BTreeMap<u16, &[u8]> = BTreeMap::new();
-    while let [a, b, c, d, rest @ ..] = octets {
-        let key = u16::from_be_bytes([*a, *b]);
+    while let [key_high, key_low, length_high, length_low, rest @ ..] = octets {
+        let key = u16::from_be_bytes([*key_high, *key_low]);
         let (value, rest) = rest
-            .split_at_checked(u16::from_be_bytes([*c, *d]).into())
+            .split_at_checked(u16::from_be_bytes([*length_high, *length_low]).into())
             .ok_or_else(|| format!("the value of {} is incomplete", key_name(key)))?;
         if parameters.last_key_value().is_some_and(|(last, _)| *last >= key) {
             return Err("its parameters are not sorted by key".to_owned());
@@ -119,8 +118,11 @@ fn parse_value(raw: &str) -> Option<Vec<u8>> {
         Some(rest) => rest.strip_suffix('"')?,
         None => raw,
     };
-    let has_quote = unescape(inner).any(|octet| octet == Ok((b'"', false)));
-    parse_string(&Token { raw: inner, quoted: true, line: 0 }).ok().filter(|_| !has_quote)
+    let has_unescaped_quote = unescape(inner).any(|octet| octet == Ok((b'"', false)));
+    if has_unescaped_quote {
+        return None;
+    }
+    parse_string(&Token { raw: inner, quoted: true, line: 0 }).ok()
 }
 
 /// Converts the `value` of the SVCB parameter `key` to wire format; `None` if it is invalid. `name` is the key's spelling
@@ -129,21 +131,21 @@ fn encode_value(key: u16, value: Vec<u8>, name: &str) -> Option<Vec<u8>> {
     if name.starts_with("key") {
         return is_valid(key, &value).then_some(value);
     }
-    let text = || std::str::from_utf8(&value).ok();
+    let text = std::str::from_utf8(&value).ok();
     let encoded = match key {
         MANDATORY => {
-            let mut keys: Vec<u16> = text()?.split(',').map(parse_key).collect::<Option<_>>()?;
+            let mut keys: Vec<u16> = text?.split(',').map(parse_key).collect::<Option<_>>()?;
             keys.sort_unstable();
             keys.into_iter().flat_map(u16::to_be_bytes).collect()
         }
         ALPN => encode_list(&value)?,
-        PORT => number::<u16>(text()?)?.to_be_bytes().to_vec(),
+        PORT => number::<u16>(text?)?.to_be_bytes().to_vec(),
         IPV4_HINT => {
-            let addresses = text()?.split(',').map(|address| address.parse().map(|a: Ipv4Addr| a.octets()));
+            let addresses = text?.split(',').map(|address| address.parse::<Ipv4Addr>().map(|address| address.octets()));
             addresses.collect::<Result<Vec<_>, _>>().ok()?.concat()
         }
         IPV6_HINT => {
-            let addresses = text()?.split(',').map(|address| address.parse().map(|a: Ipv6Addr| a.octets()));
+            let addresses = text?.split(',').map(|address| address.parse::<Ipv6Addr>().map(|address| address.octets()));
             addresses.collect::<Result<Vec<_>, _>>().ok()?.concat()
         }
         ECH => STANDARD.decode(&value).ok()?,

@@ -13,6 +13,13 @@ pub(super) struct Token<'a> {
     pub line: u32,
 }
 
+impl Token<'_> {
+    /// Returns the text, shortened for an error message.
+    pub fn excerpt(&self) -> String {
+        clip(self.raw, MAX_QUOTED)
+    }
+}
+
 /// Reader for the entries of a zone file.
 pub(super) struct EntryReader<'a> {
     text: &'a str,
@@ -167,9 +174,9 @@ pub(super) fn unescape(raw: &str) -> impl Iterator<Item = Result<(u8, bool), Zon
             return Some(Ok((next, true)));
         }
         // RFC 1035 section 5.1: \DDD is a decimal number.
-        let digits = bytes.get(at..at + 3).and_then(|d| std::str::from_utf8(d).ok());
+        let digits = bytes.get(at..at + 3).and_then(|digits| std::str::from_utf8(digits).ok());
         at += 3;
-        match digits.filter(|d| d.bytes().all(|b| b.is_ascii_digit())).and_then(|d| d.parse().ok()) {
+        match digits.and_then(number) {
             Some(octet) => Some(Ok((octet, true))),
             None => {
                 at = bytes.len();
@@ -181,7 +188,7 @@ pub(super) fn unescape(raw: &str) -> impl Iterator<Item = Result<(u8, bool), Zon
 
 /// Parses a name: `@`, relative to `origin`, or absolute. The result is in lower case.
 pub(super) fn parse_name(token: &Token<'_>, origin: &Name) -> Result<Name, ZoneFileFault> {
-    let invalid = |why: &str| ZoneFileFault::BadName { text: clip(token.raw, MAX_QUOTED), why: why.to_string() };
+    let invalid = |why: &str| ZoneFileFault::BadName { text: token.excerpt(), why: why.to_string() };
     if token.quoted {
         return Err(invalid("a name is written without quotes"));
     }
@@ -222,12 +229,12 @@ pub(super) fn parse_name(token: &Token<'_>, origin: &Name) -> Result<Name, ZoneF
     if wire[label] != 0 {
         wire.extend_from_slice(origin.as_wire());
     }
-    Name::from_wire(&wire).map_err(|e| invalid(&e.to_string()))
+    Name::from_wire(&wire).map_err(|error| invalid(&error.to_string()))
 }
 
 /// Decodes the octets of a character string of any length.
 pub(super) fn parse_string(token: &Token<'_>) -> Result<Vec<u8>, ZoneFileFault> {
-    unescape(token.raw).map(|o| o.map(|(byte, _)| byte)).collect()
+    unescape(token.raw).map(|octet| octet.map(|(byte, _)| byte)).collect()
 }
 
 /// Parses decimal digits. `str::parse` alone would also accept `+1`.

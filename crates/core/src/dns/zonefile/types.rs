@@ -1,6 +1,7 @@
 //! Record types that zone files may name, and the fields of their data.
 
 use super::ZoneFileFault;
+use super::text::number;
 use crate::dns::wire::rtype::{A, AAAA, CNAME, DNAME, DNSKEY, DS, NS, SOA};
 use crate::text::{MAX_QUOTED, clip};
 
@@ -177,10 +178,10 @@ fn names() -> impl Iterator<Item = (&'static str, u16)> {
 /// Returns the number of a type, whether or not a zone file may contain it.
 pub fn type_number(word: &str) -> Option<u16> {
     let upper = word.to_ascii_uppercase();
-    names().find(|(name, _)| *name == upper).map(|(_, number)| number).or_else(|| {
-        let digits = upper.strip_prefix("TYPE")?;
-        digits.bytes().all(|b| b.is_ascii_digit()).then(|| digits.parse().ok())?
-    })
+    match names().find(|(name, _)| *name == upper) {
+        Some((_, number)) => Some(number),
+        None => number(upper.strip_prefix("TYPE")?),
+    }
 }
 
 /// Parses the type of a record. Returns `None` if the word does not look like a type.
