@@ -39,7 +39,9 @@ pub(super) fn build_backend(
     backend.ports.clear();
     backend.ports.extend(service.ports.to_ports());
     let Readiness { ready, is_starting, is_below_minimum, unready_ports, .. } = entry.readiness(rules);
-    (backend.ready, backend.is_starting, backend.unready_ports) = (ready, is_starting, unready_ports);
+    backend.ready = ready;
+    backend.is_starting = is_starting;
+    backend.unready_ports = unready_ports;
     backend.is_below_minimum = is_below_minimum;
     backend.exported = service.exported;
     backend.export_created_at = export_created_at;
@@ -63,6 +65,19 @@ struct MergedEndpoint {
     port_lists: Vec<usize>,
 }
 
+impl MergedEndpoint {
+    /// Returns the pod with the ports of all its slices. `port_lists` are the port lists of the service.
+    fn into_pod(mut self, hostname: Label, port_lists: &[Arc<[Port]>]) -> Pod {
+        self.port_lists.sort_unstable();
+        self.port_lists.dedup();
+        let ports = match self.port_lists[..] {
+            [only] => port_lists[only].clone(),
+            _ => sorted_ports(self.port_lists.iter().flat_map(|list| port_lists[*list].iter().cloned()).collect()),
+        };
+        Pod { hostname, addresses: self.addresses, ports }
+    }
+}
+
 /// Returns the pods of a headless Service from its EndpointSlices. Unready ones are included if `with_unready` is set.
 ///
 /// Endpoints with the same hostname form one pod; for example, a dual-stack pod is in one slice per address family. An
@@ -72,20 +87,24 @@ fn pods(slices: &[StoredSlice<'_>], with_unready: bool) -> Vec<Pod> {
     // Nearly all slices of a Service have the same ports, so pods share the lists. One list per pod would take
     // (number of pods) x (number of ports) steps for each change.
     let mut port_lists: Vec<Arc<[Port]>> = Vec::new();
-    let mut previous = None;
+    let mut previous_ports = None;
     let mut addresses: BTreeMap<IpAddr, MergedEndpoint> = BTreeMap::new();
     for slice in slices {
-        if previous.replace(&slice.ports) != Some(&slice.ports) {
+        if previous_ports != Some(&slice.ports) {
             port_lists.push(sorted_ports(slice.ports.to_ports().collect()));
+            previous_ports = Some(&slice.ports);
         }
-        for endpoint in slice.endpoints.iter().filter(|e| with_unready || e.ready) {
+        for endpoint in slice.endpoints.iter().filter(|endpoint| with_unready || endpoint.ready) {
             for address in endpoint.addresses {
                 let merged = addresses.entry(address).or_default();
-                merged.hostname = merged.hostname.take().or_else(|| endpoint.hostname.clone());
+                if merged.hostname.is_none() {
+                    merged.hostname.clone_from(&endpoint.hostname);
+                }
                 merged.port_lists.push(port_lists.len() - 1);
             }
         }
     }
+
     let mut pods: BTreeMap<Label, MergedEndpoint> = BTreeMap::new();
     for (address, merged) in addresses {
         let hostname = merged.hostname.unwrap_or_else(|| address_label(address));
@@ -94,16 +113,7 @@ fn pods(slices: &[StoredSlice<'_>], with_unready: bool) -> Vec<Pod> {
         pod.addresses.push(address);
         pod.port_lists.extend(merged.port_lists);
     }
-    let finish = |(hostname, mut pod): (Label, MergedEndpoint)| {
-        pod.port_lists.sort_unstable();
-        pod.port_lists.dedup();
-        let ports = match pod.port_lists[..] {
-            [only] => port_lists[only].clone(),
-            _ => sorted_ports(pod.port_lists.iter().flat_map(|list| port_lists[*list].iter().cloned()).collect()),
-        };
-        Pod { hostname, addresses: pod.addresses, ports }
-    };
-    pods.into_iter().map(finish).collect()
+    pods.into_iter().map(|(hostname, merged)| merged.into_pod(hostname, &port_lists)).collect()
 }
 
 fn sorted_ports(mut ports: Vec<Port>) -> Arc<[Port]> {

@@ -65,6 +65,9 @@ pub(super) struct ClusterObjects {
     cut_services: BTreeSet<LimitExceeded>,
 }
 
+/// Namespace and name of each object in a list.
+type ListedKeys<'a> = HashSet<(&'a [u8], &'a [u8]), FixedState>;
+
 /// Objects of a cluster, with the cluster's id.
 pub(super) type ClusterRef<'a> = (ClusterId, &'a ClusterObjects);
 
@@ -136,9 +139,8 @@ impl ClusterObjects {
 
     /// Reports whether a port of a Service has `appProtocol: grpc`.
     pub fn is_grpc_port(&self, key: &ServiceKey, port: NonZeroU16) -> bool {
-        let service = self.entries.read(&EntryKey::new(key)).service;
-        service
-            .is_some_and(|service| service.bindings.iter().any(|own| own.port == port && own.scheme.as_str() == "grpc"))
+        let Some(service) = self.entries.read(&EntryKey::new(key)).service else { return false };
+        service.bindings.iter().any(|binding| binding.port == port && binding.scheme.as_str() == "grpc")
     }
 
     /// Reports whether a Service has its load balancer's addresses only because of a grace period.
@@ -231,9 +233,9 @@ impl ClusterObjects {
                 let mut keys = Vec::with_capacity(self.slice_count);
                 for entry in paced(self.entries.iter()) {
                     let namespace = entry.service_key().namespace;
-                    keys.extend(
-                        entry.read().slices.iter().map(|slice| ObjectKey::new(&namespace, &slice.object_name())),
-                    );
+                    for slice in entry.read().slices.iter() {
+                        keys.push(ObjectKey::new(&namespace, &slice.object_name()));
+                    }
                 }
                 keys
             }
@@ -314,28 +316,36 @@ impl ClusterObjects {
                 self.is_cut[kind as usize] = false;
                 let is_exceeded = objects.len() > limit && kind.indexed().is_some();
                 if is_exceeded {
-                    // The source may have cut the list, so objects that it lacks are not deleted.
-                    let is_partial = objects.len() + keep.len() >= limit.saturating_mul(LIST_FACTOR);
-                    let known = if is_partial {
-                        keep.extend(self.object_keys(kind));
-                        self.count(kind)
-                    } else {
-                        paced(objects.iter()).filter(|object| self.contains(object)).count()
-                    };
-                    let mut room = limit.saturating_sub(known);
-                    objects.retain(|object| {
-                        yield_if_due();
-                        let is_known = self.contains(object);
-                        let is_used = is_known || room > 0;
-                        room -= usize::from(is_used && !is_known);
-                        is_used
-                    });
+                    self.shorten_list(kind, objects, keep, limit);
                 }
                 is_exceeded
             }
         };
         self.is_cut[kind as usize] |= is_exceeded;
         is_exceeded.then_some(LimitExceeded::Objects(kind))
+    }
+
+    /// Removes the new objects for which `limit` leaves no room from a complete list. See [`Update::Reset`] for
+    /// `objects` and `keep`.
+    fn shorten_list(&self, kind: ObjectKind, objects: &mut Vec<Object>, keep: &mut Vec<ObjectKey>, limit: usize) {
+        // The source may have cut the list, so objects that it lacks are not deleted.
+        let is_partial = objects.len() + keep.len() >= limit.saturating_mul(LIST_FACTOR);
+        let staying = if is_partial {
+            keep.extend(self.object_keys(kind));
+            self.count(kind)
+        } else {
+            paced(objects.iter()).filter(|object| self.contains(object)).count()
+        };
+        let mut room = limit.saturating_sub(staying);
+        objects.retain(|object| {
+            yield_if_due();
+            if self.contains(object) {
+                return true;
+            }
+            let has_room = room > 0;
+            room = room.saturating_sub(1);
+            has_room
+        });
     }
 
     /// Applies an update, and returns the services and host names that it changes.
@@ -352,18 +362,20 @@ impl ClusterObjects {
         }
         let hold_changes = self.readiness_losses.update(now);
         self.apply_hold_changes(hold_changes, &mut pending);
+
         let mut readiness = Vec::new();
-        let (first, others) = pending.previous_readiness;
-        for (key, before) in first.into_iter().chain(others) {
-            let now = self.readiness(&key);
+        for (key, before) in pending.previous_readiness.into_all() {
+            let after = self.readiness(&key);
             // Only `ready` can be changed in the table without a compilation.
-            if (Readiness { ready: before.ready, ..now.clone() }) != before {
+            let differs_otherwise = Readiness { ready: before.ready, ..after.clone() } != before;
+            if differs_otherwise {
                 pending.changed.push(key);
-            } else if now.ready != before.ready {
-                readiness.push((key, now.ready));
+            } else if after.ready != before.ready {
+                readiness.push((key, after.ready));
             }
             yield_if_due();
         }
+
         let services = sorted_unique_paced(pending.changed);
         readiness.retain(|(key, _)| services.binary_search(key).is_err());
         sort_paced(&mut readiness, Ord::cmp);
@@ -373,14 +385,19 @@ impl ClusterObjects {
 
     /// Appends to the sorted `services` the host names whose routes, Gateways or backend Services have changed.
     fn with_changed_hosts(&mut self, services: Vec<ServiceKey>, readiness: &[(ServiceKey, bool)]) -> Vec<FederatedKey> {
-        self.hosts.journal.add_services(services.iter().chain(readiness.iter().map(|(key, _)| key)));
+        let readiness_keys = readiness.iter().map(|(key, _)| key);
+        self.hosts.journal.add_services(services.iter().chain(readiness_keys.clone()));
+
         let mut hosts = Vec::new();
         if self.is_synced() && self.hosts.has_routes() {
-            for key in paced(&services).chain(readiness.iter().map(|(key, _)| key)) {
+            for key in paced(&services).chain(readiness_keys) {
+                // A changed Service can be the backend of routes, or the Service of a gateway.
                 hosts.extend(self.hosts.names_of_service(key));
                 let service = self.entries.read(&EntryKey::new(key)).service;
-                self.hosts.mark_changed(service.iter().flat_map(StoredService::assigned_addresses));
-                self.hosts.mark_gateways_of(key, service.as_ref().and_then(|own| own.gateway.as_deref()));
+                for address in service.iter().flat_map(StoredService::assigned_addresses) {
+                    self.hosts.mark_address_changed(address);
+                }
+                self.hosts.mark_gateways_of(key, service.as_ref().and_then(|service| service.gateway.as_deref()));
             }
         }
         for key in paced(self.hosts.changed_gateways.clone()) {
@@ -388,9 +405,11 @@ impl ClusterObjects {
             self.hosts.set_unexposed(&key, is_unexposed);
         }
         hosts.extend(self.hosts.take_changed());
+        // The names of an unsynced cluster are not visible. All of them are reported when it syncs.
         if !self.is_synced() {
             hosts.clear();
         }
+
         let mut keys: Vec<FederatedKey> = services.into_iter().map(FederatedKey::Service).collect();
         keys.extend(sorted_unique_paced(hosts).into_iter().map(FederatedKey::Host));
         keys
@@ -398,7 +417,8 @@ impl ClusterObjects {
 
     /// Returns and resets the cluster's part of [`IndexChanges::gateways`](super::IndexChanges::gateways).
     pub fn take_changed_gateways(&mut self) -> bool {
-        std::mem::take(&mut self.hosts.has_changed_gateways) && self.is_synced()
+        let has_changed = std::mem::take(&mut self.hosts.has_changed_gateways);
+        has_changed && self.is_synced()
     }
 
     fn begin_update(&self, now: Moment) -> PendingUpdate {
@@ -411,13 +431,15 @@ impl ClusterObjects {
             Object::Service(service) => self.apply_service(&service, pending),
             Object::Slice(slice) => self.apply_slices(&[slice], pending),
             Object::Export(ServiceExport { key, created_at }) => {
-                if self.exports.put(key.clone(), created_at) {
+                let is_changed = self.exports.put(key.clone(), created_at);
+                if is_changed {
                     pending.mark_changed(&key);
                 }
             }
             Object::Import(import) => {
                 let key = import.key.clone();
-                if self.imports.put(key.clone(), Arc::new(import)) {
+                let is_changed = self.imports.put(key.clone(), Arc::new(import));
+                if is_changed {
                     pending.mark_changed(&key);
                 }
             }
@@ -456,11 +478,11 @@ impl ClusterObjects {
                 }
             }
             IndexedKind::ServiceExport => {
-                let objects = objects.into_iter().filter_map(export);
+                let objects = objects.into_iter().filter_map(into_export);
                 pending.mark_all_changed(self.exports.reset(objects, &keep, pending.now));
             }
             IndexedKind::ServiceImport => {
-                let objects = objects.into_iter().filter_map(import);
+                let objects = objects.into_iter().filter_map(into_import);
                 pending.mark_all_changed(self.imports.reset(objects, &keep, pending.now));
             }
             IndexedKind::Route(_) | IndexedKind::Gateway(_) | IndexedKind::Namespace => {
@@ -474,11 +496,12 @@ impl ClusterObjects {
     /// These services enter or leave the protection that keeps services ready when most of them become unready at once.
     fn apply_hold_changes(&self, changes: HoldChanges, pending: &mut PendingUpdate) {
         let HoldChanges { held, released } = changes;
-        for (keys, unready_endpoints) in [(held, false), (released, true)] {
+        for (keys, was_held) in [(held, false), (released, true)] {
             for key in keys {
                 let entry = self.entries.read(&EntryKey::new(&key));
-                let rules = ReadinessRules { unready_endpoints, ..self.rules_if(pending.had_slices, &key) };
-                pending.was_ready(&key, entry.readiness(rules));
+                let rules = ReadinessRules { unready_endpoints: was_held, ..self.rules_if(pending.had_slices, &key) };
+                pending.save_readiness(&key, entry.readiness(rules));
+                // The answers of a headless Service list its pods, which change even if its readiness does not.
                 if entry.is_headless() {
                     pending.mark_changed(&key);
                 }
@@ -501,8 +524,12 @@ impl ClusterObjects {
             let next = objects.as_slice().iter().take(PREFETCH_BATCH);
             hashes.clear();
             hashes.extend(next.map(|object| self.entries.hash(&key(object))));
-            hashes.iter().for_each(|hash| self.entries.prefetch(*hash));
-            objects.by_ref().take(PREFETCH_BATCH).for_each(|object| apply(self, object));
+            for hash in &hashes {
+                self.entries.prefetch(*hash);
+            }
+            for object in objects.by_ref().take(PREFETCH_BATCH) {
+                apply(self, object);
+            }
             yield_if_due();
         }
     }
@@ -510,6 +537,7 @@ impl ClusterObjects {
 
 /// Updates of Services.
 impl ClusterObjects {
+    /// Adds or replaces a Service, and updates its grace periods and the indexes of gateways.
     fn apply_service(&mut self, service: &Service, pending: &mut PendingUpdate) {
         let key = &service.key;
         self.service_losses.mark_present(key);
@@ -518,13 +546,17 @@ impl ClusterObjects {
         let mut entry = self.entries.read(&entry_key);
         let arena = new_arena();
         let mut new = StoredService::new(service, &arena);
+
         // A LoadBalancer that loses its ingress keeps the last one for a grace period.
         let lost = entry.service.as_ref().filter(|old| {
-            [old.exposure, new.exposure] == [Exposure::LoadBalancer; 2] && old.has_ingress() && !new.has_ingress()
+            let stays_load_balancer = old.exposure == Exposure::LoadBalancer && new.exposure == Exposure::LoadBalancer;
+            stays_load_balancer && old.has_ingress() && !new.has_ingress()
         });
         if let Some(old) = lost {
-            (new.ingress, new.hostnames) = (old.ingress.clone(), old.hostnames.clone());
-            (new.replaced_status, new.is_internal) = (old.replaced_status.clone(), old.is_internal);
+            new.ingress = old.ingress.clone();
+            new.hostnames = old.hostnames.clone();
+            new.replaced_status = old.replaced_status.clone();
+            new.is_internal = old.is_internal;
         }
         if self.policy.needs_hosts {
             self.hosts.set_load_balancer(key, entry.service.as_ref(), Some(&new));
@@ -535,6 +567,7 @@ impl ClusterObjects {
         if !is_grace_changed && entry.service.as_ref() == Some(&new) {
             return;
         }
+
         self.hosts.mark_gateways_of(key, service.gateway.as_deref());
         let is_new = entry.service.is_none();
         let was_ready = is_new || entry.readiness(self.rules_if(pending.had_slices, key)).ready;
@@ -547,9 +580,10 @@ impl ClusterObjects {
         pending.mark_changed(key);
     }
 
+    /// Deletes a Service. If it is part of a mass deletion, it stays until a later list confirms that it is gone.
     fn delete_service(&mut self, key: &ObjectKey, pending: &mut PendingUpdate) {
-        let Some(key) = key.to_service_key() else { return };
-        if self.has_service(&key) && self.service_losses.allow_deletion(&key, self.service_count, pending.now) {
+        let Some(key) = key.to_service_key().filter(|key| self.has_service(key)) else { return };
+        if self.service_losses.allow_deletion(&key, self.service_count, pending.now) {
             self.remove_service(&key, pending);
         }
     }
@@ -570,31 +604,39 @@ impl ClusterObjects {
         pending.mark_changed(key);
     }
 
+    /// Applies a complete list of Services, see [`Update::Reset`].
     fn reset_services(&mut self, objects: Vec<Object>, keep: Vec<ObjectKey>, pending: &mut PendingUpdate) {
         let services = objects.into_iter().filter_map(|object| match object {
             Object::Service(service) => Some(service),
             _ => None,
         });
         let services = sort_keep_last(services.collect(), |a, b| a.key.cmp(&b.key));
-        let missing = if self.service_count == 0 {
-            Vec::new()
-        } else {
-            let mut listed: HashSet<(&[u8], &[u8]), FixedState> = paced(&services)
-                .map(|service| (service.key.namespace.as_bytes(), service.key.name.as_bytes()))
-                .collect();
-            listed.extend(keep.iter().map(|key| (key.namespace.as_bytes(), key.name.as_bytes())));
-            let entries = self.entries_with_service().filter(|entry| !listed.contains(&entry.labels()));
-            // Reserved at once: growing would copy the whole list without a pause.
-            let mut missing = Vec::with_capacity(self.service_count);
-            missing.extend(entries.map(|entry| KeyedEntry::new(0, entry)));
-            sort_by_key(&mut missing);
-            paced(&missing).map(KeyedEntry::service_key).collect()
-        };
+        let missing = self.missing_services(&services, &keep);
         let gone = self.service_losses.allow_missing(missing, self.service_count, pending.now);
+
         pending.changed.reserve(services.len() + gone.len());
-        let key = |service: &Service| EntryKey::new(&service.key);
-        self.apply_all(services, key, |cluster, service| cluster.apply_service(&service, pending));
+        self.apply_all(
+            services,
+            |service| EntryKey::new(&service.key),
+            |cluster, service| cluster.apply_service(&service, pending),
+        );
         self.apply_all(gone, EntryKey::new, |cluster, key| cluster.remove_service(&key, pending));
+    }
+
+    /// Returns the stored Services that are neither in a new list nor in `keep`, in ascending order.
+    fn missing_services(&self, services: &[Service], keep: &[ObjectKey]) -> Vec<ServiceKey> {
+        if self.service_count == 0 {
+            return Vec::new();
+        }
+        let mut listed: ListedKeys<'_> =
+            paced(services).map(|service| (service.key.namespace.as_bytes(), service.key.name.as_bytes())).collect();
+        listed.extend(keep.iter().map(|key| (key.namespace.as_bytes(), key.name.as_bytes())));
+        let entries = self.entries_with_service().filter(|entry| !listed.contains(&entry.labels()));
+        // Reserved at once: growing would copy the whole list without a pause.
+        let mut missing = Vec::with_capacity(self.service_count);
+        missing.extend(entries.map(|entry| KeyedEntry::new(0, entry)));
+        sort_by_key(&mut missing);
+        paced(&missing).map(KeyedEntry::service_key).collect()
     }
 }
 
@@ -605,21 +647,25 @@ impl ClusterObjects {
         let Some(first) = slices.first() else { return };
         let owner = ServiceKey { namespace: first.namespace.clone(), name: first.service.clone() };
         let arena = new_arena();
+
+        // The stored slices that stay count against the limits of slices and of endpoints.
         let is_known = arena.alloc_slice_fill_copy(slices.len(), false);
         let mut count = 0;
         let mut room = self.max_endpoints;
         for stored in self.entries.read(&EntryKey::new(&owner)).slices.iter() {
             count += 1;
             match slices.binary_search_by_key(&stored.name, |slice| slice.name.as_bytes()) {
-                Ok(at) => is_known[at] = true,
+                Ok(position) => is_known[position] = true,
                 Err(_) => room = room.saturating_sub(stored.endpoint_count),
             }
         }
+
         // New slices may have belonged to other services. The first list, with up to a million slices, needs no search.
         if pending.had_slices {
             let new = slices.iter().zip(&*is_known).filter(|(_, is_known)| !**is_known);
             self.remove_slices(new.map(|(slice, _)| SliceKey::new(slice)), pending);
         }
+
         let mut accepted = bumpalo::collections::Vec::with_capacity_in(slices.len(), &arena);
         for (slice, is_known) in paced(slices).zip(is_known) {
             let key = SliceKey::new(slice);
@@ -653,10 +699,11 @@ impl ClusterObjects {
         pending.limit_exceeded = Some(limit);
     }
 
+    /// Deletes an EndpointSlice. If it is part of a mass deletion, it stays until a later list confirms that it is
+    /// gone.
     fn delete_slice(&mut self, key: &ObjectKey, pending: &mut PendingUpdate) {
-        let Ok(namespace) = Label::parse(&key.namespace) else { return };
-        let key = SliceKey { namespace, name: key.name.clone() };
-        if self.owner(&key).is_some() && self.slice_losses.allow_deletion(&key, self.slice_count, pending.now) {
+        let Some(key) = SliceKey::parse(key).filter(|key| self.owner(key).is_some()) else { return };
+        if self.slice_losses.allow_deletion(&key, self.slice_count, pending.now) {
             self.remove_slices([key], pending);
         }
     }
@@ -679,39 +726,43 @@ impl ClusterObjects {
         }
     }
 
+    /// Applies a complete list of EndpointSlices, see [`Update::Reset`].
     fn reset_slices(&mut self, objects: Vec<Object>, keep: Vec<ObjectKey>, pending: &mut PendingUpdate) {
         let slices = objects.into_iter().filter_map(|object| match object {
             Object::Slice(slice) => Some(slice),
             _ => None,
         });
         let mut slices = sort_keep_last(slices.collect(), |a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
-        let missing = if self.slice_count == 0 {
-            Vec::new()
-        } else {
-            let mut listed: HashSet<(&[u8], &[u8]), FixedState> =
-                paced(&slices).map(|slice| (slice.namespace.as_bytes(), slice.name.as_bytes())).collect();
-            listed.extend(keep.iter().map(|key| (key.namespace.as_bytes(), key.name.as_bytes())));
-            self.slices_missing_in(&listed)
-        };
+        let missing = self.missing_slices(&slices, &keep);
         let gone = self.slice_losses.allow_missing(missing, self.slice_count, pending.now);
-        let key = |slice: &EndpointSlice| EntryKey::from_labels(&slice.namespace, &slice.service);
+
         // The slices of a service are applied together. Writing its entry again for each of thousands of slices would
         // take quadratic time and delay the updates of all clusters.
         sort_paced(&mut slices, |a, b| (&a.namespace, &a.service, &a.name).cmp(&(&b.namespace, &b.service, &b.name)));
         let mut group: Vec<EndpointSlice> = Vec::new();
-        self.apply_all(slices, key, |cluster, slice| {
-            if group.last().is_some_and(|last| last.service != slice.service || last.namespace != slice.namespace) {
-                cluster.apply_slices(&group, pending);
-                group.clear();
-            }
-            group.push(slice);
-        });
+        self.apply_all(
+            slices,
+            |slice| EntryKey::from_labels(&slice.namespace, &slice.service),
+            |cluster, slice| {
+                if group.last().is_some_and(|last| last.service != slice.service || last.namespace != slice.namespace) {
+                    cluster.apply_slices(&group, pending);
+                    group.clear();
+                }
+                group.push(slice);
+            },
+        );
         self.apply_slices(&group, pending);
         self.remove_slices(gone, pending);
     }
 
-    /// Returns the stored slices that a new list does not contain, in ascending order.
-    fn slices_missing_in(&self, listed: &HashSet<(&[u8], &[u8]), FixedState>) -> Vec<SliceKey> {
+    /// Returns the stored slices that are neither in a new list nor in `keep`, in ascending order.
+    fn missing_slices(&self, slices: &[EndpointSlice], keep: &[ObjectKey]) -> Vec<SliceKey> {
+        if self.slice_count == 0 {
+            return Vec::new();
+        }
+        let mut listed: ListedKeys<'_> =
+            paced(slices).map(|slice| (slice.namespace.as_bytes(), slice.name.as_bytes())).collect();
+        listed.extend(keep.iter().map(|key| (key.namespace.as_bytes(), key.name.as_bytes())));
         let mut missing = Vec::new();
         for entry in paced(self.entries.iter()) {
             let (namespace, _) = entry.labels();
@@ -739,9 +790,11 @@ impl ClusterObjects {
     ) {
         let entry_key = EntryKey::new(key);
         let old = self.entries.read(&entry_key);
-        let is_kept =
-            |slice: &StoredSlice<'_>| removed.binary_search_by_key(&slice.name, |name| name.as_bytes()).is_err();
-        let slices = added.iter().cloned().chain(old.slices.iter().filter(is_kept));
+        let kept = old
+            .slices
+            .iter()
+            .filter(|slice| removed.binary_search_by_key(&slice.name, |name| name.as_bytes()).is_err());
+        let slices = added.iter().cloned().chain(kept);
         let mut slices = bumpalo::collections::Vec::from_iter_in(slices, arena);
         // The sort is stable, so an added slice comes before its old version and replaces it.
         slices.sort_by_key(|slice| slice.name);
@@ -750,7 +803,8 @@ impl ClusterObjects {
         if slices == old.slices {
             return;
         }
-        let was_ready = pending.was_ready(key, old.readiness(self.rules_if(pending.had_slices, key)));
+
+        let was_ready = pending.save_readiness(key, old.readiness(self.rules_if(pending.had_slices, key)));
         let old_state = old.endpoint_state();
         let may_wait = was_ready && !old.lacks_slices();
         let new = StoredEntry { service: old.service.clone(), slices };
@@ -765,12 +819,12 @@ impl ClusterObjects {
 
     /// Removes the last endpoints of each service that has more than [`max_endpoints`](Self::max_endpoints).
     pub fn remove_excess_endpoints(&mut self, now: Moment) {
-        let count = |entry: &PackedEntry| entry.read().slices.iter().map(|slice| slice.endpoint_count).sum::<usize>();
-        let too_large = paced(self.entries.iter()).filter(|entry| count(entry) > self.max_endpoints);
+        let too_large = paced(self.entries.iter()).filter(|entry| entry.read().endpoint_count() > self.max_endpoints);
         let keys: Vec<ServiceKey> = too_large.map(PackedEntry::service_key).collect();
         let mut pending = self.begin_update(now);
         for key in keys {
             let Some(objects) = self.service_objects(&key) else { continue };
+            // Applying the slices again cuts them to the limit.
             self.apply_slices(&objects.slices, &mut pending);
         }
     }
@@ -784,16 +838,12 @@ impl ClusterObjects {
         let overdue = self.slice_waits.remove_ended(now);
         pending.mark_all_changed(paced(overdue).filter(|key| !self.readiness_rules(key).without_slices));
         for key in paced(self.lost_addresses.remove_ended(now)) {
-            let entry_key = EntryKey::new(&key);
-            let mut entry = self.entries.read(&entry_key);
-            let service = entry.service.as_mut().expect("removing a Service ends its grace periods");
-            self.hosts.set_load_balancer(&key, Some(service), None);
-            (service.ingress, service.hostnames) = Default::default();
-            self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry, &new_arena()));
+            self.remove_lost_addresses(&key);
             pending.mark_changed(&key);
         }
         let HoldChanges { held, released } = self.readiness_losses.update(now);
         pending.mark_all_changed(held.into_iter().chain(released));
+
         self.service_losses.expire(now);
         self.slice_losses.expire(now);
         self.exports.expire(now);
@@ -803,6 +853,17 @@ impl ClusterObjects {
             self.hosts.end_grace(&key, is_in_use, now);
         }
         self.with_changed_hosts(sorted_unique_paced(pending.changed), &[])
+    }
+
+    /// Removes the last known load balancer addresses of a Service whose grace period has ended.
+    fn remove_lost_addresses(&mut self, key: &ServiceKey) {
+        let entry_key = EntryKey::new(key);
+        let mut entry = self.entries.read(&entry_key);
+        let service = entry.service.as_mut().expect("removing a Service ends its grace periods");
+        self.hosts.set_load_balancer(key, Some(service), None);
+        service.ingress = PackedList::default();
+        service.hostnames = PackedList::default();
+        self.entries.put(&entry_key, PackedEntry::new(&entry_key, &entry, &new_arena()));
     }
 
     /// Starts or ends the grace period ([`SLICE_GRACE`]) in which a Service stays ready although it lacks EndpointSlices.
@@ -831,8 +892,11 @@ impl ClusterObjects {
     pub fn take_changed_objects(&mut self) -> Option<Vec<(ObjectKind, ObjectKey)>> {
         let mut keys = sorted_unique_paced(self.hosts.journal.take()?);
         let services = keys.iter().filter(|(kind, _)| *kind == ObjectKind::Service);
-        for service in paced(Vec::from_iter(services.filter_map(|(_, key)| key.to_service_key()))) {
-            keys.extend([ObjectKind::ServiceExport, ObjectKind::ServiceImport].map(|kind| (kind, (&service).into())));
+        let services: Vec<ServiceKey> = services.filter_map(|(_, key)| key.to_service_key()).collect();
+        // The journal has only the key of a changed service. That stands for all its objects.
+        for service in paced(services) {
+            keys.push((ObjectKind::ServiceExport, ObjectKey::from(&service)));
+            keys.push((ObjectKind::ServiceImport, ObjectKey::from(&service)));
             for slice in self.entries.read(&EntryKey::new(&service)).slices.iter() {
                 keys.push((ObjectKind::EndpointSlice, ObjectKey::new(&service.namespace, &slice.object_name())));
             }
@@ -849,40 +913,52 @@ impl ClusterObjects {
                 let key = key.to_service_key()?;
                 Object::Export(ServiceExport { created_at: *self.exports.get(&key)?, key })
             }
-            IndexedKind::ServiceImport => Object::Import((**self.imports.get(&key.to_service_key()?)?).clone()),
+            IndexedKind::ServiceImport => {
+                let import = self.imports.get(&key.to_service_key()?)?;
+                Object::Import(ServiceImport::clone(import))
+            }
             IndexedKind::Route(_) | IndexedKind::Gateway(_) | IndexedKind::Namespace => {
                 self.hosts.current_object(kind, key)?
             }
         })
     }
 
-    /// Reports whether a Service has names of its own.
+    /// Reports whether a Service has DNS names of its own: it is exported, or its annotations claim a host name.
     fn has_name(&self, key: &ServiceKey, service: &StoredService<'_>) -> bool {
         service.exported || self.exports.get(key).is_some() || self.hosts.service_route(key).is_some()
     }
 
+    /// Returns a Service with its readiness; `None` unless it has a name, or a route or gateway may depend on it.
     fn reduced_service(&self, key: &ServiceKey) -> Option<Service> {
         let entry = self.entries.read(&EntryKey::new(key));
         let stored = entry.service.as_ref()?;
         let may_be_gateway = stored.exposure == Exposure::LoadBalancer || stored.gateway.is_some();
         let is_needed =
-            self.has_name(key, stored) || self.policy.needs_hosts && (may_be_gateway || self.hosts.refers_to(key));
-        let mut service = is_needed.then(|| stored.to_service(key))?;
+            self.has_name(key, stored) || (self.policy.needs_hosts && (may_be_gateway || self.hosts.refers_to(key)));
+        if !is_needed {
+            return None;
+        }
+        let mut service = stored.to_service(key);
         service.route = self.hosts.service_route(key).map(Box::new);
         service.readiness = Some(Box::new(entry.report_readiness(self.readiness_rules(key))));
-        // Each reader has its own grace period.
+        // Each peer runs its own grace period, so it must see that the addresses are lost.
         if self.has_lost_addresses(key) {
-            (service.ingress, service.hostnames, service.replaced_status) = Default::default();
+            service.ingress.clear();
+            service.hostnames.clear();
+            service.replaced_status = None;
         }
         Some(service)
     }
 
     /// Returns a slice of a headless Service with the pods that are in its answers.
     fn reduced_slice(&self, key: &ObjectKey) -> Option<EndpointSlice> {
-        let key = SliceKey { namespace: Label::parse(&key.namespace).ok()?, name: key.name.clone() };
+        let key = SliceKey::parse(key)?;
         let owner = ServiceKey { name: self.owner(&key)?, namespace: key.namespace };
         let entry = self.entries.read(&EntryKey::new(&owner));
-        entry.service.as_ref().filter(|service| service.is_headless() && self.has_name(&owner, service))?;
+        let service = entry.service.as_ref()?;
+        if !service.is_headless() || !self.has_name(&owner, service) {
+            return None;
+        }
         let slice = entry.slices.iter().find(|slice| slice.name == key.name.as_bytes())?.to_slice(&owner);
         let is_held = self.readiness_losses.is_held(&owner);
         let pods = slice.endpoints.into_iter().filter(|pod| pod.ready || is_held);
@@ -976,6 +1052,11 @@ impl SliceKey {
     fn new(slice: &EndpointSlice) -> SliceKey {
         SliceKey { namespace: slice.namespace.clone(), name: slice.name.clone() }
     }
+
+    /// Converts an object's key; `None` if the namespace is not a valid label, as no stored slice has such a key.
+    fn parse(key: &ObjectKey) -> Option<SliceKey> {
+        Some(SliceKey { namespace: Label::parse(&key.namespace).ok()?, name: key.name.clone() })
+    }
 }
 
 /// State of one update of a cluster's objects while it is applied.
@@ -987,11 +1068,34 @@ struct PendingUpdate {
     /// True if the cluster is synced, so that its services are visible.
     visible: bool,
     changed: Vec<ServiceKey>,
-    /// Readiness that each service with changed slices had before the update, to compare with its readiness afterwards. The
-    /// first service is stored outside the map, because most updates affect only one service.
-    previous_readiness: (Option<(ServiceKey, Readiness)>, HashMap<ServiceKey, Readiness, FixedState>),
+    previous_readiness: PreviousReadiness,
     /// Size limit that this update exceeded last, so that an object or a part of it was ignored.
     limit_exceeded: Option<LimitExceeded>,
+}
+
+/// Readiness that each service with changed slices had before an update, to compare with its readiness afterwards.
+#[derive(Default)]
+struct PreviousReadiness {
+    /// First service. It is stored outside the map, because most updates affect only one service.
+    first: Option<(ServiceKey, Readiness)>,
+    others: HashMap<ServiceKey, Readiness, FixedState>,
+}
+
+impl PreviousReadiness {
+    /// Returns the saved readiness of a service. If there is none yet, it saves `readiness`.
+    fn get_or_insert(&mut self, key: &ServiceKey, readiness: Readiness) -> &Readiness {
+        let is_first = self.first.as_ref().is_none_or(|(first, _)| first == key);
+        if is_first {
+            let (_, saved) = self.first.get_or_insert_with(|| (key.clone(), readiness));
+            saved
+        } else {
+            self.others.entry(key.clone()).or_insert(readiness)
+        }
+    }
+
+    fn into_all(self) -> impl Iterator<Item = (ServiceKey, Readiness)> {
+        self.first.into_iter().chain(self.others)
+    }
 }
 
 /// Services that an update of a cluster's objects changed, and other results of the update.
@@ -1011,21 +1115,19 @@ impl PendingUpdate {
     }
 
     fn mark_all_changed(&mut self, keys: impl IntoIterator<Item = ServiceKey>) {
-        keys.into_iter().for_each(|key| self.mark_changed(&key));
+        for key in keys {
+            self.mark_changed(&key);
+        }
     }
 
-    /// Reports whether the service was ready before this update. The first call per service saves `readiness` as that
-    /// state; later calls ignore the argument.
-    fn was_ready(&mut self, key: &ServiceKey, readiness: Readiness) -> bool {
+    /// Saves `readiness` as the state of a service before this update, unless an earlier call has saved one. Reports
+    /// whether the service was ready in that state.
+    fn save_readiness(&mut self, key: &ServiceKey, readiness: Readiness) -> bool {
+        // An unsynced cluster reports no changes, so nothing needs to be compared.
         if !self.visible {
             return readiness.ready;
         }
-        let (first, others) = &mut self.previous_readiness;
-        match first {
-            None => first.insert((key.clone(), readiness)).1.ready,
-            Some((first, previous)) if first == key => previous.ready,
-            Some(_) => others.entry(key.clone()).or_insert(readiness).ready,
-        }
+        self.previous_readiness.get_or_insert(key, readiness).ready
     }
 }
 
@@ -1036,14 +1138,16 @@ fn service_of_slice_name(slice: &str) -> Option<&str> {
     slice.rsplit_once('-').map(|(service, _)| service)
 }
 
-fn export(object: Object) -> Option<(ServiceKey, u64)> {
+/// Returns the key and the creation time of a ServiceExport; `None` for other objects.
+fn into_export(object: Object) -> Option<(ServiceKey, u64)> {
     match object {
         Object::Export(ServiceExport { key, created_at }) => Some((key, created_at)),
         _ => None,
     }
 }
 
-fn import(object: Object) -> Option<(ServiceKey, Arc<ServiceImport>)> {
+/// Returns a ServiceImport with its key; `None` for other objects.
+fn into_import(object: Object) -> Option<(ServiceKey, Arc<ServiceImport>)> {
     match object {
         Object::Import(import) => Some((import.key.clone(), Arc::new(import))),
         _ => None,

@@ -17,28 +17,37 @@ pub(super) struct FixedClusters {
 
 impl FixedClusters {
     pub fn new(config: &Config) -> FixedClusters {
-        let fixed = || config.clusters.iter().filter(|cluster| cluster.source.has_addresses());
-        let services = config.zones.iter().flat_map(|zone| zone.services.keys().map(move |key| (zone, key)));
-        let served = services.filter(|(zone, key)| fixed().any(|cluster| zone.lists(key, &cluster.name)));
-        FixedClusters {
-            names: sorted_unique(served.map(|(_, key)| key.clone())),
-            config: fixed().next().map(|_| config.clone()),
+        let fixed: Vec<_> = config.clusters.iter().filter(|cluster| cluster.source.has_addresses()).collect();
+        if fixed.is_empty() {
+            return FixedClusters::default();
         }
+        let mut names = Vec::new();
+        for zone in &config.zones {
+            for key in zone.services.keys() {
+                if fixed.iter().any(|cluster| zone.lists(key, &cluster.name)) {
+                    names.push(key.clone());
+                }
+            }
+        }
+        FixedClusters { names: sorted_unique(names.into_iter()), config: Some(config.clone()) }
     }
 
     /// Returns `service` with a backend for each cluster with `addresses` that an order of `key` lists. Returns `None` if
     /// there is nothing to add.
     pub fn extend(&self, key: &FederatedKey, service: Option<&FederatedService>) -> Option<FederatedService> {
         let config = self.config.as_ref()?;
-        let other = service.and_then(|service| service.backends.iter().find(|backend| backend.exported));
-        if other.is_none() && self.names.binary_search(key).is_err() {
+        let exported = service.and_then(|service| service.backends.iter().find(|backend| backend.exported));
+        // Without an exported backend, the name exists only if the configuration has it in `services`.
+        if exported.is_none() && self.names.binary_search(key).is_err() {
             return None;
         }
         let listed = config.clusters_with_ids().filter(|(_, cluster)| {
             cluster.source.has_addresses() && config.zones_with(key).any(|zone| zone.lists(key, &cluster.name))
         });
-        let mut added = listed.filter_map(|(id, cluster)| backend(id, &cluster.source, other)).peekable();
-        added.peek()?;
+        let added: Vec<_> = listed.filter_map(|(id, cluster)| backend(id, &cluster.source, exported)).collect();
+        if added.is_empty() {
+            return None;
+        }
         let mut service = service.cloned().unwrap_or_else(|| FederatedService::new(key.clone(), Vec::new()));
         service.backends.extend(added);
         service.backends.sort_by_key(|backend| backend.cluster);
@@ -46,18 +55,22 @@ impl FixedClusters {
     }
 }
 
-/// Returns the backend of a cluster with `addresses`. It has the ports of the `other` backend, or else 443.
-fn backend(id: ClusterId, source: &ClusterSource, other: Option<&ClusterBackend>) -> Option<ClusterBackend> {
+/// Returns the backend of a cluster with `addresses`. It has the ports of another cluster's `exported` backend, or else
+/// 443.
+fn backend(id: ClusterId, source: &ClusterSource, exported: Option<&ClusterBackend>) -> Option<ClusterBackend> {
     let ClusterSource::Addresses { ips, hostnames } = source else { return None };
-    let https = || vec![Port { name: None, protocol: Protocol::Tcp, number: HTTPS_PORT }];
+    let ports = match exported {
+        Some(backend) if !backend.ports.is_empty() => backend.ports.clone(),
+        Some(_) | None => vec![Port { name: None, protocol: Protocol::Tcp, number: HTTPS_PORT }],
+    };
     Some(ClusterBackend {
         exposure: Exposure::LoadBalancer,
         cluster_address: ClusterAddress::Virtual(Vec::new()),
         ingress: ips.clone(),
         hostnames: hostnames.clone(),
-        ports: other.map(|other| other.ports.clone()).filter(|ports| !ports.is_empty()).unwrap_or_else(https),
+        ports,
         ready: true,
-        sticky: other.is_some_and(|other| other.sticky),
+        sticky: exported.is_some_and(|backend| backend.sticky),
         ..ClusterBackend::empty(id)
     })
 }

@@ -59,18 +59,24 @@ impl<K: Ord + Clone> GracePeriods<K> {
 
     /// Ends the period of a key early. Reports whether the key had one.
     pub fn remove(&mut self, key: &K) -> bool {
-        self.ends.remove_entry(key).is_some_and(|(key, end)| self.by_end.remove(&(end, key)))
+        let Some((key, end)) = self.ends.remove_entry(key) else { return false };
+        self.by_end.remove(&(end, key));
+        true
     }
 
     /// Removes the periods that end at or before `time`, and returns their keys.
     pub fn remove_ended(&mut self, time: Moment) -> Vec<K> {
-        let remove_next = || {
-            self.next_end().filter(|end| *end <= time)?;
-            let (_, key) = self.by_end.pop_first()?;
-            self.ends.remove(&key);
-            Some(key)
-        };
-        paced(iter::from_fn(remove_next)).collect()
+        paced(iter::from_fn(|| self.remove_first_ended(time))).collect()
+    }
+
+    /// Removes the period that ends first, provided that it ends at or before `time`. Returns its key.
+    fn remove_first_ended(&mut self, time: Moment) -> Option<K> {
+        if self.next_end()? > time {
+            return None;
+        }
+        let (_, key) = self.by_end.pop_first()?;
+        self.ends.remove(&key);
+        Some(key)
     }
 
     /// Starts or ends the grace period of an object, depending on whether its status has lost its addresses (`are_lost`).

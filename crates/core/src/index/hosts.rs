@@ -3,6 +3,7 @@
 //! | module | content |
 //! |---|---|
 //! | `store` | compact storage of routes, with lookups by key, host name, Service and Gateway |
+//! | `links` | lookups of Gateways and Services by their addresses and by each other |
 //! | `listeners` | attachment of routes to listeners, as the Gateway API defines it |
 //! | `owners` | decision among the claims of all clusters on a host name |
 //! | `gateway_services` | search for the Service of a gateway |
@@ -10,9 +11,11 @@
 //! | `requests` | division of the requests among routes and backends, by age and weight |
 //! | `parts` | HTTPS and single rules, which one cluster can lack while another serves them |
 //! | `backend` | addresses, ports and probes of the paths through one gateway |
+//! | `sources` | objects whose annotations concern a name, for explanations |
 
 mod backend;
 mod gateway_services;
+mod links;
 mod listeners;
 mod owners;
 mod parts;
@@ -26,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use foldhash::quality::FixedState;
 
 pub(super) use self::gateway_services::{gateway_notes, is_address_in_use, is_unexposed};
+use self::links::Links;
 use self::listeners::{Gateways, claimed_names, listener_names, share_address};
 pub(super) use self::owners::HostRules;
 pub use self::sources::AnnotationSources;
@@ -45,7 +49,8 @@ use crate::pacing::{paced, sort_paced};
 /// Maximum number of Services with the same address or label among which a gateway's Service is searched. On k3s and
 /// with MetalLB, Services with different ports share addresses. The limit bounds the work for each host name.
 const MAX_GATEWAY_SERVICES: usize = 64;
-/// Maximum number of routes whose host names a change of gateways reports one by one.
+/// Maximum number of routes whose host names are reported one by one after their gateways have changed. With more
+/// routes, only [`HostObjects::has_changed_gateways`] is set.
 const MAX_REPORTED_ROUTES: usize = 256;
 
 /// Routes and Gateways of one cluster.
@@ -65,17 +70,20 @@ pub(super) struct HostObjects {
     unexposed: BTreeSet<GatewayKey>,
     /// Number of stored objects of each [`ObjectKind`].
     counts: [usize; ObjectKind::ALL.len()],
+    /// Protection against mass deletions, for each kind.
     losses: BTreeMap<ObjectKind, LossGuard<ObjectKey>>,
     /// Gateways and Ingresses whose status has lost its addresses. During the grace period, the stored object has
     /// the last addresses and is not ready.
     lost_addresses: GracePeriods<StoredKey>,
     /// Host names that have changed since the last call of [`take_changed`](HostObjects::take_changed).
     changed: Vec<HostName>,
-    /// Hashes of the addresses whose Services have changed since then. Many Services and routes can share one address.
+    /// Hashes of the load balancer addresses whose Services have changed since that call. They become host names only
+    /// at the end of an update, because many Services and routes can share one address.
     changed_addresses: BTreeSet<u32>,
-    /// Gateways that have changed since then, or whose named or labelled Services have.
+    /// Gateways that have changed since that call, or whose named or labelled Services have.
     pub changed_gateways: BTreeSet<GatewayKey>,
-    /// Host names of the listeners that may have started or stopped to take requests from others since then.
+    /// Host names of the listeners that have changed since that call. Such a listener may now take requests from a less
+    /// specific one, or no longer do so.
     changed_listeners: BTreeSet<HostName>,
     /// True if the addresses, pods or conditions of gateways with many routes have changed. `changed` omits their names.
     pub has_changed_gateways: bool,
@@ -83,16 +91,7 @@ pub(super) struct HostObjects {
     pub journal: Journal,
 }
 
-/// Index from a property, such as the hash of an address, to the keys of the objects that have it. `None` only serves as
-/// the start of a range.
-type Links<P, K> = BTreeSet<(P, Option<K>)>;
-
-/// Returns the keys under `property`. In rare cases, a hash collision adds unrelated ones.
-fn keys_at<P: Ord, K: Ord>(index: &Links<P, K>, property: P) -> impl Iterator<Item = &K> {
-    let start = (property, None);
-    index.range(&start..).map_while(move |(other, key)| key.as_ref().filter(|_| *other == start.0))
-}
-
+/// Key of any object in [`HostObjects`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum StoredKey {
     Route(RouteKey),
@@ -103,7 +102,9 @@ pub(super) enum StoredKey {
 impl StoredKey {
     /// Converts an object's key. Returns `None` for an invalid namespace, or a kind that is not stored here.
     fn new(kind: ObjectKind, key: &ObjectKey) -> Option<StoredKey> {
-        let namespace = Label::parse(if kind.is_namespaced() { &key.namespace } else { &key.name }).ok()?;
+        // A Namespace is in no namespace, so its own name takes that place.
+        let namespace = if kind.is_namespaced() { &key.namespace } else { &key.name };
+        let namespace = Label::parse(namespace).ok()?;
         let name = key.name.clone();
         match kind.indexed()? {
             IndexedKind::Route(kind) => Some(StoredKey::Route(RouteKey { kind, namespace, name })),
@@ -115,6 +116,7 @@ impl StoredKey {
     }
 }
 
+/// Returns the key of the route that stands for the host name annotations of a Service.
 fn service_route_key(service: &ServiceKey) -> RouteKey {
     RouteKey { kind: RouteKind::Service, namespace: service.namespace.clone(), name: service.name.as_str().into() }
 }
@@ -153,24 +155,8 @@ impl HostObjects {
             losses.mark_present(&object.key());
         }
         match object {
-            Object::Route(mut route) => {
-                let old = self.routes.get(&route.key);
-                let key = StoredKey::Route(route.key.clone());
-                let is_changed =
-                    self.keep_addresses(&key, old.as_ref().map(|old| &old.addresses), &mut route.addresses, now);
-                if is_changed || old.as_ref() != Some(&route) {
-                    self.set_route(&route.key.clone(), Some(route));
-                }
-            }
-            Object::Gateway(mut gateway) => {
-                let old = self.gateways.by_key.get(&gateway.key).cloned();
-                let key = StoredKey::Gateway(gateway.key.clone());
-                let is_changed =
-                    self.keep_addresses(&key, old.as_ref().map(|old| &old.addresses), &mut gateway.addresses, now);
-                if is_changed || old.as_ref() != Some(&*gateway) {
-                    self.set_gateway(&gateway.key.clone(), Some(*gateway));
-                }
-            }
+            Object::Route(route) => self.put_route(route, now),
+            Object::Gateway(gateway) => self.put_gateway(*gateway, now),
             Object::Namespace(namespace) if self.gateways.namespaces.get(&namespace.name) != Some(&namespace) => {
                 self.set_namespace(&namespace.name.clone(), Some(namespace));
             }
@@ -178,7 +164,32 @@ impl HostObjects {
         }
     }
 
-    /// Records the load balancer addresses of a Service that changes from `old` to `new`.
+    /// Stores a route or Ingress, unless nothing has changed. An Ingress whose status has lost its addresses keeps the
+    /// old ones for a grace period.
+    fn put_route(&mut self, mut route: Route, now: Moment) {
+        let old = self.routes.get(&route.key);
+        let old_addresses = old.as_ref().map(|old| &old.addresses);
+        let key = StoredKey::Route(route.key.clone());
+        let is_grace_changed = self.keep_lost_addresses(&key, old_addresses, &mut route.addresses, now);
+        if is_grace_changed || old.as_ref() != Some(&route) {
+            self.set_route(&route.key.clone(), Some(route));
+        }
+    }
+
+    /// Stores a Gateway or ListenerSet, unless nothing has changed. A Gateway whose status has lost its addresses keeps
+    /// the old ones for a grace period.
+    fn put_gateway(&mut self, mut gateway: Gateway, now: Moment) {
+        let old = self.gateways.by_key.get(&gateway.key).cloned();
+        let old_addresses = old.as_ref().map(|old| &old.addresses);
+        let key = StoredKey::Gateway(gateway.key.clone());
+        let is_grace_changed = self.keep_lost_addresses(&key, old_addresses, &mut gateway.addresses, now);
+        if is_grace_changed || old.as_ref() != Some(&gateway) {
+            self.set_gateway(&gateway.key.clone(), Some(gateway));
+        }
+    }
+
+    /// Updates the index of Services by load balancer address, after the Service `key` has changed from `old` to `new`.
+    /// `None` stands for a Service without addresses. Each address that the Service has lost is marked as changed.
     pub fn set_load_balancer(
         &mut self,
         key: &ServiceKey,
@@ -186,38 +197,55 @@ impl HostObjects {
         new: Option<&StoredService<'_>>,
     ) {
         for address in old.into_iter().flat_map(StoredService::assigned_addresses) {
-            if !new.is_some_and(|new| new.assigned_addresses().any(|other| other == address)) {
-                self.services_by_address.remove(&(self.hash(address), Some(key.clone())));
-                self.mark_changed([address]);
+            let is_kept = new.is_some_and(|new| new.has_assigned_address(address));
+            if !is_kept {
+                self.services_by_address.remove(self.address_hash(address), key);
+                self.mark_address_changed(address);
             }
         }
         for address in new.into_iter().flat_map(StoredService::assigned_addresses) {
-            self.services_by_address.insert((self.hash(address), Some(key.clone())));
+            self.services_by_address.insert(self.address_hash(address), key);
         }
     }
 
-    /// Records that the labels of a Service name the Gateway `new` instead of `old`.
+    /// Records that the labels of the Service `key` name the Gateway `new` instead of `old`. Each Gateway that gains or
+    /// loses the Service is marked as changed.
     pub fn set_gateway_label(&mut self, key: &ServiceKey, old: Option<&GatewayKey>, new: Option<&GatewayKey>) {
-        let link = |gateway: &GatewayKey| (gateway.clone(), Some(key.clone()));
-        let removed = old.filter(|old| Some(*old) != new && self.services_by_gateway.remove(&link(old)));
-        let added = new.filter(|new| self.services_by_gateway.insert(link(new)));
-        self.changed_gateways.extend(removed.into_iter().chain(added).cloned());
+        if let Some(old) = old
+            && Some(old) != new
+        {
+            let was_linked = self.services_by_gateway.remove(old.clone(), key);
+            if was_linked {
+                self.changed_gateways.insert(old.clone());
+            }
+        }
+        if let Some(new) = new {
+            let is_new_link = self.services_by_gateway.insert(new.clone(), key);
+            if is_new_link {
+                self.changed_gateways.insert(new.clone());
+            }
+        }
     }
 
-    /// Marks the Gateways as changed that name the Service `key`, or that its `label` names.
-    pub fn mark_gateways_of(&mut self, key: &ServiceKey, label: Option<&GatewayKey>) {
-        self.changed_gateways.extend(keys_at(&self.gateways_by_service, key.clone()).chain(label).cloned());
+    /// Marks the Gateways that depend on a changed Service as changed. These are the Gateways whose `spec.addresses`
+    /// name the Service, and the Gateway that the Service's labels name (`labelled`).
+    pub fn mark_gateways_of(&mut self, service: &ServiceKey, labelled: Option<&GatewayKey>) {
+        let naming = self.gateways_by_service.keys(service.clone());
+        self.changed_gateways.extend(naming.chain(labelled).cloned());
     }
 
-    /// Records whether a Gateway is [unexposed](is_unexposed). A change can give each of its names another owner.
+    /// Records whether a Gateway is [unexposed](is_unexposed). If that changes, the host names of its routes are marked
+    /// as changed: routes of an unexposed Gateway claim no names, so each name can get another owner.
     pub fn set_unexposed(&mut self, key: &GatewayKey, is_unexposed: bool) {
         let is_changed = if is_unexposed { self.unexposed.insert(key.clone()) } else { self.unexposed.remove(key) };
         if is_changed {
-            self.change_gateways(self.routes_of_gateway(key).collect(), |_| {});
+            let routes = self.routes_of_gateway(key).collect();
+            // The stored Gateways stay as they are, so this call only marks the names.
+            self.change_gateways(routes, |_| {});
         }
     }
 
-    /// Sets or removes the route that the annotations of a Service define.
+    /// Stores the route that stands for the host name annotations of a Service; `None` removes it.
     pub fn set_service_route(&mut self, service: &ServiceKey, route: Option<&Route>) {
         if self.service_route(service).as_ref() != route {
             self.set_route(&service_route_key(service), route.cloned());
@@ -226,8 +254,11 @@ impl HostObjects {
 
     /// Deletes an object. If it is part of a mass deletion, it stays until a later list confirms that it is gone.
     pub fn delete(&mut self, kind: ObjectKind, key: &ObjectKey, now: Moment) {
+        if !self.contains(kind, key) {
+            return;
+        }
         let count = self.count(kind);
-        if self.contains(kind, key) && self.losses.entry(kind).or_default().allow_deletion(key, count, now) {
+        if self.losses.entry(kind).or_default().allow_deletion(key, count, now) {
             self.remove(kind, key);
         }
     }
@@ -241,29 +272,44 @@ impl HostObjects {
             missing = paced(missing).filter(|key| !listed.contains(key)).collect();
             sort_paced(&mut missing, Ord::cmp);
         }
-        let count = self.count(kind);
-        let gone = self.losses.entry(kind).or_default().allow_missing(missing, count, now);
-        paced(objects).for_each(|object| self.put(object, now));
-        paced(gone).for_each(|key| self.remove(kind, &key));
-        if self.count(kind) > 2 * count {
+
+        // If the list lacks most objects, they stay until a later list confirms that they are gone.
+        let old_count = self.count(kind);
+        let gone = self.losses.entry(kind).or_default().allow_missing(missing, old_count, now);
+        for object in paced(objects) {
+            self.put(object, now);
+        }
+        for key in paced(gone) {
+            self.remove(kind, &key);
+        }
+
+        // Many insertions, as those of the first list, leave unused space in the index of routes.
+        if self.count(kind) > 2 * old_count {
             self.routes.compact();
         }
     }
 
-    /// Returns the Gateways and Ingresses whose status has had no address for a whole grace period. Pass each to
-    /// [`end_grace`](HostObjects::end_grace).
+    /// Forgets old deletions, and returns the Gateways and Ingresses whose status has had no address for a whole grace
+    /// period. Pass each of them to [`end_grace`](HostObjects::end_grace).
     pub fn tick(&mut self, now: Moment) -> Vec<StoredKey> {
-        self.losses.values_mut().for_each(|losses| losses.expire(now));
+        for losses in self.losses.values_mut() {
+            losses.expire(now);
+        }
         self.lost_addresses.remove_ended(now)
     }
 
-    /// Removes the last known addresses of a Gateway or Ingress, or starts another grace period if they are still in use.
+    /// Removes the last known addresses of a Gateway or Ingress whose grace period has ended. If a Service with ready
+    /// pods still has one of these addresses (`is_in_use`), they stay for another grace period instead.
     pub fn end_grace(&mut self, key: &StoredKey, is_in_use: bool, now: Moment) {
+        if is_in_use {
+            self.lost_addresses.track_addresses(key, true, now);
+            return;
+        }
         let addresses = GatewayAddresses::default();
         match key {
-            _ if is_in_use => _ = self.lost_addresses.track_addresses(key, true, now),
             StoredKey::Route(key) => {
-                self.set_route(key, self.routes.get(key).map(|route| Route { addresses, ..route }))
+                let route = self.routes.get(key);
+                self.set_route(key, route.map(|route| Route { addresses, ..route }));
             }
             StoredKey::Gateway(key) => {
                 let gateway = self.gateways.by_key.get(key).cloned();
@@ -273,46 +319,52 @@ impl HostObjects {
         }
     }
 
-    /// Returns the host names that have changed since the last call. They are unsorted and may repeat.
+    /// Returns the host names that have changed since the last call, including those behind changed listeners, Gateways
+    /// and load balancer addresses. They are unsorted and may repeat.
+    ///
+    /// If the Gateways and addresses have more than [`MAX_REPORTED_ROUTES`] routes, their names are omitted, and
+    /// [`has_changed_gateways`](HostObjects::has_changed_gateways) is set instead.
     pub fn take_changed(&mut self) -> Vec<HostName> {
         self.mark_names_of_listeners();
+
         let gateways = std::mem::take(&mut self.changed_gateways);
-        let hashes = std::mem::take(&mut self.changed_addresses);
-        let ids = paced(hashes).flat_map(|hash| {
-            let gateways = keys_at(&self.gateways_by_address, hash);
-            self.routes.ids_at(hash).chain(gateways.flat_map(|key| self.routes_of_gateway(key)))
-        });
-        let ids = ids.chain(paced(&gateways).flat_map(|key| self.routes_of_gateway(key)));
-        let ids: Vec<RouteId> = ids.take(MAX_REPORTED_ROUTES + 1).collect();
-        if ids.len() > MAX_REPORTED_ROUTES {
+        let address_hashes = std::mem::take(&mut self.changed_addresses);
+        let by_address = paced(address_hashes).flat_map(|hash| self.routes_at_address(hash));
+        let by_gateway = paced(&gateways).flat_map(|key| self.routes_of_gateway(key));
+        let routes: Vec<RouteId> = by_address.chain(by_gateway).take(MAX_REPORTED_ROUTES + 1).collect();
+        if routes.len() > MAX_REPORTED_ROUTES {
             self.has_changed_gateways = true;
         } else {
-            self.changed.extend(ids.into_iter().flat_map(|id| claimed_names(&self.routes.read(id), &self.gateways)));
+            for id in routes {
+                self.changed.extend(claimed_names(&self.routes.read(id), &self.gateways));
+            }
         }
         std::mem::take(&mut self.changed)
     }
 
-    /// Marks the host names that the changed listeners cover. Only wildcards need a pass over the routes.
+    /// Empties `changed_listeners`, and marks each claimed host name that one of these listeners covers as changed.
     fn mark_names_of_listeners(&mut self) {
-        let listeners = std::mem::take(&mut self.changed_listeners);
-        let names: Vec<HostName> = if listeners.iter().any(|host| host.wildcard_parent().is_some()) {
-            let suffixes: BTreeSet<&str> = listeners.iter().map(HostName::suffix).collect();
+        let listener_hosts = std::mem::take(&mut self.changed_listeners);
+        let has_wildcard = listener_hosts.iter().any(|host| host.wildcard_parent().is_some());
+        let names: Vec<HostName> = if has_wildcard {
+            // No index finds the names below a wildcard, so all routes are read.
+            let suffixes: BTreeSet<&str> = listener_hosts.iter().map(HostName::suffix).collect();
             self.names().filter(|name| name.suffixes().any(|suffix| suffixes.contains(suffix))).collect()
         } else {
-            paced(listeners).filter(|host| self.routes_of(host).next().is_some()).collect()
+            paced(listener_hosts).filter(|host| self.routes_claiming(host).next().is_some()).collect()
         };
         self.changed.extend(names);
     }
 
-    /// Marks the host names of the gateways that have one of `addresses` as changed.
-    pub fn mark_changed<'a>(&mut self, addresses: impl IntoIterator<Item = Address<'a>>) {
-        self.changed_addresses
-            .extend(addresses.into_iter().map(|address| self.routes.hash(Reference::Address(address))));
+    /// Records that a Service with this load balancer address has changed. [`take_changed`](HostObjects::take_changed)
+    /// then returns the host names of the Gateways and Ingresses that have the address.
+    pub fn mark_address_changed(&mut self, address: Address<'_>) {
+        self.changed_addresses.insert(self.address_hash(address));
     }
 
     /// Copies the `old` addresses of a Gateway or Ingress into `new` if its status has lost all addresses. They are then
     /// served for a grace period. Returns true if this call starts or ends that period.
-    fn keep_addresses(
+    fn keep_lost_addresses(
         &mut self,
         key: &StoredKey,
         old: Option<&GatewayAddresses>,
@@ -326,6 +378,8 @@ impl HostObjects {
         self.lost_addresses.track_addresses(key, lost.is_some(), now)
     }
 
+    /// Removes an object and ends its grace period. The protection against mass deletions must already have allowed
+    /// this.
     fn remove(&mut self, kind: ObjectKind, key: &ObjectKey) {
         let Some(key) = StoredKey::new(kind, key) else { return };
         self.lost_addresses.remove(&key);
@@ -336,6 +390,8 @@ impl HostObjects {
         }
     }
 
+    /// Adds or replaces the route `key`, or removes it if `route` is `None`. Its old and new host names are marked as
+    /// changed.
     fn set_route(&mut self, key: &RouteKey, route: Option<Route>) {
         let count = &mut self.counts[ObjectKind::from(key.kind) as usize];
         if let Some((id, old)) = self.routes.find(key) {
@@ -354,62 +410,104 @@ impl HostObjects {
         }
     }
 
-    fn set_gateway(&mut self, key: &GatewayKey, gateway: Option<Gateway>) {
-        let links = |gateway: Option<&Gateway>| {
-            let addresses = gateway.into_iter().flat_map(|own| Address::all([&own.addresses, &own.annotations.target]));
-            addresses.map(|address| (self.hash(address), Some(key.clone()))).collect::<Vec<_>>()
-        };
-        let old_links = links(self.gateways.by_key.get(key));
-        let new_links = links(gateway.as_ref());
-        // The annotation `hostname` of a Service has less effect while that Service belongs to a gateway.
-        let services = old_links
-            .iter()
-            .chain(&new_links)
-            .flat_map(|(hash, _)| keys_at(&self.services_by_address, *hash).take(MAX_GATEWAY_SERVICES));
-        let annotated: Vec<Route> = services.filter_map(|service| self.service_route(service)).collect();
-        self.changed.extend(annotated.iter().flat_map(|route| claimed_names(route, &self.gateways)));
-        let old = self.gateways.by_key.get(key);
-        old.into_iter().chain(&gateway).for_each(|gateway| self.journal.add_gateway(gateway));
-        let is_same_but_for_status = old.zip(gateway.as_ref()).is_some_and(|(old, new)| {
-            let Gateway { addresses, accepted, programmed, .. } = old.clone();
-            old.parent.is_none()
-                && *old == Gateway { addresses, accepted, programmed, ..new.clone() }
-                && (old.addresses == new.addresses || self.neighbours(old) == self.neighbours(new))
-        });
-        if !is_same_but_for_status {
-            let sets = self.gateways.by_key.values().filter(|set| set.parent.as_ref() == Some(key));
-            self.changed_listeners.extend(sets.chain(old).chain(&gateway).flat_map(listener_names).cloned());
+    /// Adds or replaces the Gateway or ListenerSet `key`, or removes it if `new` is `None`. Updates the indexes, and
+    /// marks the host names that depend on it as changed.
+    fn set_gateway(&mut self, key: &GatewayKey, new: Option<Gateway>) {
+        let old = self.gateways.by_key.get(key).cloned();
+        for gateway in old.iter().chain(&new) {
+            self.mark_names_of_annotated_services(gateway);
+            self.journal.add_gateway(gateway);
         }
-        for link in &old_links {
-            self.gateways_by_address.remove(link);
+
+        // A new status alone changes neither the names that routes claim, nor which listener gets their requests.
+        let is_status_update = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| self.is_status_update(old, new));
+        if !is_status_update {
+            for listener_owner in self.gateways.listener_sets_of(key).chain(&old).chain(&new) {
+                self.changed_listeners.extend(listener_names(listener_owner).cloned());
+            }
         }
-        self.gateways_by_address.extend(new_links);
-        let link = |service: &ServiceKey| (service.clone(), Some(key.clone()));
-        for service in old.iter().flat_map(|old| &old.services) {
-            self.gateways_by_service.remove(&link(service));
+
+        if let Some(old) = &old {
+            self.unindex_gateway(old);
         }
-        self.gateways_by_service.extend(gateway.iter().flat_map(|new| &new.services).map(link));
-        let count = &mut self.counts[ObjectKind::from(key.kind) as usize];
-        *count = *count + usize::from(gateway.is_some()) - usize::from(old.is_some());
+        if let Some(new) = &new {
+            self.index_gateway(new);
+        }
         self.changed_gateways.insert(key.clone());
-        let ids = if is_same_but_for_status { BTreeSet::new() } else { self.routes_of_gateway(key).collect() };
-        self.change_gateways(ids, |gateways| gateways.set(key, gateway));
+        let routes = if is_status_update { BTreeSet::new() } else { self.routes_of_gateway(key).collect() };
+        self.change_gateways(routes, |gateways| gateways.set(key, new));
     }
 
+    /// Marks the host names in the annotations of the Services that have an address of `gateway` as changed. Such an
+    /// annotation yields to routes while its Service belongs to a gateway, so the names depend on the Gateway.
+    fn mark_names_of_annotated_services(&mut self, gateway: &Gateway) {
+        let services = known_addresses(gateway).flat_map(|address| self.services_at(address));
+        let routes: Vec<Route> = services.filter_map(|service| self.service_route(service)).collect();
+        for route in &routes {
+            self.changed.extend(claimed_names(route, &self.gateways));
+        }
+    }
+
+    /// Reports whether two versions of a Gateway differ only in their status addresses and in the conditions `Accepted`
+    /// and `Programmed`, and share their addresses with the same other Gateways.
+    fn is_status_update(&self, old: &Gateway, new: &Gateway) -> bool {
+        // The conditions of a ListenerSet decide whether its listeners are attached.
+        if old.parent.is_some() {
+            return false;
+        }
+        let new_with_old_status = Gateway {
+            addresses: old.addresses.clone(),
+            accepted: old.accepted.clone(),
+            programmed: old.programmed.clone(),
+            ..new.clone()
+        };
+        // The listeners of Gateways with a common address compete for TLS connections.
+        *old == new_with_old_status
+            && (old.addresses == new.addresses
+                || self.gateways_sharing_address(old) == self.gateways_sharing_address(new))
+    }
+
+    /// Counts a Gateway or ListenerSet, and adds it to the indexes by address and by Service.
+    fn index_gateway(&mut self, gateway: &Gateway) {
+        for address in known_addresses(gateway) {
+            self.gateways_by_address.insert(self.address_hash(address), &gateway.key);
+        }
+        for service in &gateway.services {
+            self.gateways_by_service.insert(service.clone(), &gateway.key);
+        }
+        self.counts[ObjectKind::from(gateway.key.kind) as usize] += 1;
+    }
+
+    /// Removes a Gateway or ListenerSet from the count, and from the indexes by address and by Service.
+    fn unindex_gateway(&mut self, gateway: &Gateway) {
+        for address in known_addresses(gateway) {
+            self.gateways_by_address.remove(self.address_hash(address), &gateway.key);
+        }
+        for service in &gateway.services {
+            self.gateways_by_service.remove(service.clone(), &gateway.key);
+        }
+        self.counts[ObjectKind::from(gateway.key.kind) as usize] -= 1;
+    }
+
+    /// Adds or replaces the Namespace `name`, or removes it if `namespace` is `None`. Its labels decide which listeners
+    /// admit its routes, and which Gateways admit its ListenerSets. The host names of both are therefore marked as
+    /// changed.
     fn set_namespace(&mut self, name: &Label, namespace: Option<Namespace>) {
         self.journal.add(ObjectKind::Namespace, "", name.as_str());
-        let sets = self.gateways.by_key.values().filter(|set| set.parent.is_some() && set.key.namespace == *name);
-        self.changed_listeners.extend(sets.clone().flat_map(listener_names).cloned());
-        let of_sets = sets.flat_map(|set| self.routes.ids(Reference::Gateway(&set.key)));
-        let ids = paced(self.routes.ids(Reference::Namespace(name)).chain(of_sets)).collect();
-        self.change_gateways(ids, |gateways| match namespace {
-            Some(namespace) => drop(gateways.namespaces.insert(name.clone(), namespace)),
-            None => drop(gateways.namespaces.remove(name)),
-        });
+        let mut routes: BTreeSet<RouteId> = paced(self.routes.ids(Reference::Namespace(name))).collect();
+        for listener_set in self.gateways.listener_sets_in(name) {
+            self.changed_listeners.extend(listener_names(listener_set).cloned());
+            routes.extend(paced(self.routes.ids(Reference::Gateway(&listener_set.key))));
+        }
+        self.change_gateways(routes, |gateways| gateways.set_namespace(name, namespace));
         self.counts[ObjectKind::Namespace as usize] = self.gateways.namespaces.len();
     }
 
-    /// Applies a `change` that can affect the routes `ids`. Their host names depend on the listeners that admit them.
+    /// Applies a `change` to the stored Gateways or Namespaces, and marks the host names of the affected routes `ids`
+    /// as changed.
+    ///
+    /// The names that a route claims depend on the listeners that admit it. They are therefore computed before and
+    /// after the change, and the route is indexed under its new names.
     fn change_gateways(&mut self, ids: BTreeSet<RouteId>, change: impl FnOnce(&mut Gateways)) {
         let old_names: Vec<_> = paced(&ids).map(|id| claimed_names(&self.routes.read(*id), &self.gateways)).collect();
         change(&mut self.gateways);
@@ -417,7 +515,7 @@ impl HostObjects {
             let route = self.routes.read(id);
             let names = claimed_names(&route, &self.gateways);
             if names != old_names {
-                self.routes.rename(id, &route, &old_names, &names);
+                self.routes.replace_names(id, &route, &old_names, &names);
                 self.changed.extend(old_names);
             }
             self.changed.extend(names);
@@ -431,10 +529,12 @@ impl HostObjects {
         !self.routes.is_empty()
     }
 
+    /// Returns the number of stored objects of a kind. For Services, only those with host name annotations count.
     pub fn count(&self, kind: ObjectKind) -> usize {
         self.counts[kind as usize]
     }
 
+    /// Reports whether a route, Gateway or Namespace with this key is stored.
     pub fn contains(&self, kind: ObjectKind, key: &ObjectKey) -> bool {
         StoredKey::new(kind, key).is_some_and(|key| match key {
             StoredKey::Route(key) => self.routes.find(&key).is_some(),
@@ -443,6 +543,7 @@ impl HostObjects {
         })
     }
 
+    /// Returns a copy of a stored route, Gateway or Namespace. It includes the addresses that a grace period keeps.
     pub fn object(&self, kind: ObjectKind, key: &ObjectKey) -> Option<Object> {
         match StoredKey::new(kind, key)? {
             StoredKey::Route(key) => self.routes.get(&key).map(Object::Route),
@@ -451,39 +552,47 @@ impl HostObjects {
         }
     }
 
-    /// Returns an object without the addresses that only a grace period keeps.
+    /// Returns a stored object as the API server has it now: without the lost addresses that only a grace period keeps.
     pub fn current_object(&self, kind: ObjectKind, key: &ObjectKey) -> Option<Object> {
         let mut object = self.object(kind, key)?;
-        match &mut object {
-            _ if !self.lost_addresses.contains_key(&StoredKey::new(kind, key)?) => {}
-            Object::Route(route) => route.addresses = GatewayAddresses::default(),
-            Object::Gateway(gateway) => gateway.addresses = GatewayAddresses::default(),
-            _ => {}
+        if self.lost_addresses.contains_key(&StoredKey::new(kind, key)?) {
+            match &mut object {
+                Object::Route(route) => route.addresses = GatewayAddresses::default(),
+                Object::Gateway(gateway) => gateway.addresses = GatewayAddresses::default(),
+                _ => {}
+            }
         }
         Some(object)
     }
 
-    /// Reports whether a route or a Gateway names a Service. In rare cases, it is true for another Service.
+    /// Reports whether a route has `service` as a backend, or a Gateway names it in `spec.addresses`. In rare cases, a
+    /// hash collision makes this true for another Service.
     pub fn refers_to(&self, service: &ServiceKey) -> bool {
         self.routes.ids(Reference::Service(service)).next().is_some()
-            || keys_at(&self.gateways_by_service, service.clone()).next().is_some()
+            || self.gateways_by_service.keys(service.clone()).next().is_some()
     }
 
     /// Returns the keys of all objects of a kind in no particular order.
     pub fn keys(&self, kind: ObjectKind) -> Vec<ObjectKey> {
         if kind == ObjectKind::Namespace {
-            let key = |name: &Label| ObjectKey { namespace: "".into(), name: name.as_str().into() };
-            return paced(self.gateways.namespaces.keys()).map(key).collect();
+            let names = paced(self.gateways.namespaces.keys());
+            return names.map(|name| ObjectKey { namespace: "".into(), name: name.as_str().into() }).collect();
         }
         let gateways = self.gateways.by_key.keys().filter(|key| ObjectKind::from(key.kind) == kind);
-        let routes = paced(self.routes.keys()).filter(|key| ObjectKind::from(key.kind) == kind);
         let gateways = gateways.map(|key| ObjectKey::new(&key.namespace, &key.name));
+        let routes = paced(self.routes.keys()).filter(|key| ObjectKind::from(key.kind) == kind);
+        let routes = routes.map(|key| ObjectKey::new(&key.namespace, &key.name));
         // The count ends the search early, in particular for the kinds that a cluster does not use.
-        gateways.chain(routes.map(|key| ObjectKey::new(&key.namespace, &key.name))).take(self.count(kind)).collect()
+        gateways.chain(routes).take(self.count(kind)).collect()
     }
 
+    /// Returns the route that stands for the host name annotations of a Service; `None` if the Service has none.
     pub fn service_route(&self, service: &ServiceKey) -> Option<Route> {
-        (self.count(ObjectKind::Service) > 0).then(|| self.routes.get(&service_route_key(service))).flatten()
+        // Most clusters have no such Service, and building the key allocates.
+        if self.count(ObjectKind::Service) == 0 {
+            return None;
+        }
+        self.routes.get(&service_route_key(service))
     }
 
     /// Returns the host names of all routes. They are unsorted and may repeat.
@@ -491,57 +600,81 @@ impl HostObjects {
         paced(self.routes.iter()).flat_map(|route| claimed_names(&route, &self.gateways))
     }
 
-    /// Returns the host names of the routes that lead to a Service. In rare cases, it includes names of other routes.
+    /// Returns the host names of the routes that have `service` as a backend. In rare cases, a hash collision adds the
+    /// names of other routes.
     pub fn names_of_service(&self, service: &ServiceKey) -> impl Iterator<Item = HostName> {
         let routes = paced(self.routes.ids(Reference::Service(service))).map(|id| self.routes.read(id));
         routes.flat_map(|route| claimed_names(&route, &self.gateways))
     }
 
-    /// Returns the Services whose load balancers have `address`. In rare cases, it includes other Services.
+    /// Returns the Services whose load balancers have `address`, at most [`MAX_GATEWAY_SERVICES`]. In rare cases, a
+    /// hash collision adds other Services.
     pub fn services_at(&self, address: Address<'_>) -> impl Iterator<Item = &ServiceKey> + use<'_> {
-        keys_at(&self.services_by_address, self.hash(address)).take(MAX_GATEWAY_SERVICES)
+        self.services_by_address.keys(self.address_hash(address)).take(MAX_GATEWAY_SERVICES)
     }
 
-    fn hash(&self, address: Address<'_>) -> u32 {
+    /// Returns the hash under which routes, Gateways and Services with this address are indexed.
+    fn address_hash(&self, address: Address<'_>) -> u32 {
         self.routes.hash(Reference::Address(address))
     }
 
-    /// Returns the other Gateways that share an address with `gateway`.
-    fn neighbours(&self, gateway: &Gateway) -> BTreeSet<&GatewayKey> {
-        let keys =
-            Address::all([&gateway.addresses]).flat_map(|own| keys_at(&self.gateways_by_address, self.hash(own)));
-        keys.filter(|key| **key != gateway.key && share_address(gateway, &self.gateways.by_key[*key])).collect()
+    /// Returns the other Gateways whose status has an address in common with the status of `gateway`.
+    fn gateways_sharing_address(&self, gateway: &Gateway) -> BTreeSet<&GatewayKey> {
+        let hashes = Address::all(&gateway.addresses).map(|address| self.address_hash(address));
+        let candidates = hashes.flat_map(|hash| self.gateways_by_address.keys(hash));
+        // The index also contains annotated addresses and hash collisions, so the statuses are compared.
+        candidates.filter(|key| **key != gateway.key && share_address(gateway, &self.gateways.by_key[*key])).collect()
     }
 
-    /// Returns the Gateways that a route names, directly or through a ListenerSet.
+    /// Returns the Gateways that a route names as a parent, directly or through a ListenerSet.
     fn gateways_with_routes(&self) -> impl Iterator<Item = &Gateway> {
-        let used =
-            self.gateways.by_key.values().filter(|own| self.routes.ids(Reference::Gateway(&own.key)).next().is_some());
-        let keys: BTreeSet<&GatewayKey> = used.map(|own| own.parent.as_ref().unwrap_or(&own.key)).collect();
+        let mut keys = BTreeSet::new();
+        for listener_owner in self.gateways.by_key.values() {
+            let has_routes = self.routes.ids(Reference::Gateway(&listener_owner.key)).next().is_some();
+            if has_routes {
+                // A ListenerSet stands for its Gateway.
+                keys.insert(listener_owner.parent.as_ref().unwrap_or(&listener_owner.key));
+            }
+        }
         keys.into_iter().filter_map(|key| self.gateways.by_key.get(key))
     }
 
     /// Returns the routes that name a Gateway or one of its ListenerSets as a parent.
     fn routes_of_gateway<'a>(&'a self, key: &'a GatewayKey) -> impl Iterator<Item = RouteId> + use<'a> {
-        let sets =
-            self.gateways.by_key.values().filter(move |set| set.parent.as_ref() == Some(key)).map(|set| &set.key);
-        paced(sets.chain([key]).flat_map(|key| self.routes.ids(Reference::Gateway(key))))
+        let listener_sets = self.gateways.listener_sets_of(key).map(|listener_set| &listener_set.key);
+        let parents = listener_sets.chain([key]);
+        paced(parents.flat_map(|parent| self.routes.ids(Reference::Gateway(parent))))
     }
 
-    /// Returns the routes that claim a host name.
-    fn routes_of(&self, host: &HostName) -> impl Iterator<Item = Route> {
-        let routes = paced(self.routes.ids(Reference::Host(host))).map(|id| self.routes.read(id));
-        routes.filter(|route| {
+    /// Returns the routes whose traffic arrives at the address with this [hash](HostObjects::address_hash). The address
+    /// is in the status or annotations of the route itself, or in those of its Gateway.
+    fn routes_at_address(&self, hash: u32) -> impl Iterator<Item = RouteId> {
+        let of_gateways = self.gateways_by_address.keys(hash).flat_map(|key| self.routes_of_gateway(key));
+        self.routes.ids_at(hash).chain(of_gateways)
+    }
+
+    /// Returns the routes that claim a host name, which means that they ask to have it published.
+    fn routes_claiming(&self, host: &HostName) -> impl Iterator<Item = Route> {
+        let candidates = paced(self.routes.ids(Reference::Host(host))).map(|id| self.routes.read(id));
+        // The index has only hashes, so each route is checked. Most routes list the name, which is the faster test.
+        candidates.filter(|route| {
             route.rules.iter().any(|rule| rule.hosts.contains(host))
                 || claimed_names(route, &self.gateways).contains(host)
         })
     }
 
+    /// Returns how many deletions of a kind are postponed as a mass deletion, and when to list again to confirm them.
     pub fn held(&self, kind: ObjectKind) -> Option<(usize, Moment)> {
         self.losses.get(&kind)?.held()
     }
 
+    /// Returns when the next grace period for the lost addresses of a Gateway or Ingress ends.
     pub fn next_deadline(&self) -> Option<Moment> {
         self.lost_addresses.next_end()
     }
+}
+
+/// Returns the addresses in the status of a Gateway, and those that its annotations publish instead.
+fn known_addresses(gateway: &Gateway) -> impl Iterator<Item = Address<'_>> {
+    Address::all(&gateway.addresses).chain(Address::all(&gateway.annotations.target))
 }

@@ -73,17 +73,22 @@ impl<K: Ord + Clone> LossGuard<K> {
         self.expire(now);
         let LossLog { mut by_number, by_key } = mem::replace(&mut self.held, LossLog::new());
         let mut held = by_key.into_iter().peekable();
-        let [mut gone, mut new_losses] = [(); 2].map(|()| Vec::with_capacity(missing.len()));
+        let mut gone = Vec::with_capacity(missing.len());
+        let mut new_losses = Vec::with_capacity(missing.len());
+        // Both sequences are sorted by key, so one pass finds the missing objects that were already held.
         for key in paced(missing) {
-            // The list contains the held objects that are skipped here.
-            while held.next_if(|(other, _)| *other < key).is_some() {}
-            let lost = held.next_if(|(other, _)| *other == key);
-            match lost.and_then(|(_, number)| Some((number, by_number.remove(&number)?))) {
+            // Held objects with lower keys are not missing any more, so they are dropped.
+            while held.next_if(|(held_key, _)| *held_key < key).is_some() {}
+            let held_entry = held.next_if(|(held_key, _)| *held_key == key);
+            let earlier_loss = held_entry.and_then(|(_, number)| by_number.remove_entry(&number));
+            match earlier_loss {
                 None => new_losses.push(key),
                 Some((_, loss)) if loss.time + CONFIRMATION_DELAY <= now => gone.push(key),
                 Some((number, loss)) => self.held.insert(number, loss),
             }
         }
+
+        // After a confirmed mass deletion, the count of losses starts again.
         if !gone.is_empty() {
             self.recent = LossLog::new();
         }
@@ -119,14 +124,18 @@ impl<K: Ord + Clone> LossGuard<K> {
         let lost = self.recent.len() + self.held.len() + new_losses.len();
         let oldest = self.recent.first().into_iter().chain(self.held.first()).min_by_key(|(number, _)| *number);
         let base = oldest.map_or(object_count, |(_, loss)| loss.object_count);
-        let hold = base >= MIN_MASS_LOSS && lost >= MIN_MASS_LOSS && lost > base / 2;
+        let is_mass_loss = base >= MIN_MASS_LOSS && lost >= MIN_MASS_LOSS && lost > base / 2;
         for key in &new_losses {
             let loss = Loss { key: key.clone(), time: now, object_count };
-            if hold { &mut self.held } else { &mut self.recent }.insert(self.next_number, loss);
+            if is_mass_loss {
+                self.held.insert(self.next_number, loss);
+            } else {
+                self.recent.insert(self.next_number, loss);
+            }
             self.next_number += 1;
             yield_if_due();
         }
-        (!hold).then_some(new_losses)
+        if is_mass_loss { None } else { Some(new_losses) }
     }
 }
 
@@ -185,9 +194,9 @@ impl<K: Ord + Clone> LossLog<K> {
         }
     }
 
-    /// Removes losses, oldest first, as long as `old` returns true.
-    fn remove_oldest_while(&mut self, old: impl Fn(&Loss<K>) -> bool) {
-        while let Some(entry) = self.by_number.first_entry().filter(|entry| old(entry.get())) {
+    /// Removes losses, oldest first, as long as `is_old` returns true.
+    fn remove_oldest_while(&mut self, is_old: impl Fn(&Loss<K>) -> bool) {
+        while let Some(entry) = self.by_number.first_entry().filter(|entry| is_old(entry.get())) {
             self.by_key.remove(&entry.remove().key);
         }
     }

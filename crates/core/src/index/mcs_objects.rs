@@ -59,10 +59,11 @@ impl<T: PartialEq> McsObjects<T> {
     /// Deletes an object and returns its key; `None` if it is unknown or the mass-deletion protection keeps it for now.
     pub fn delete(&mut self, key: &ObjectKey, now: Moment) -> Option<ServiceKey> {
         let key = key.to_service_key().filter(|key| self.objects.contains_key(key))?;
-        self.losses.allow_deletion(&key, self.objects.len(), now).then(|| {
-            self.objects.remove(&key);
-            key
-        })
+        if !self.losses.allow_deletion(&key, self.objects.len(), now) {
+            return None;
+        }
+        self.objects.remove(&key);
+        Some(key)
     }
 
     /// Replaces the stored objects with a complete list from the API server, and returns the keys that changed. `keep`
@@ -78,19 +79,24 @@ impl<T: PartialEq> McsObjects<T> {
         let known: HashSet<&ServiceKey, FixedState> = listed.iter().map(|(key, _)| key).chain(&keep).collect();
         let mut missing: Vec<ServiceKey> = self.keys().filter(|key| !known.contains(key)).cloned().collect();
         missing.sort();
+
         let mut changed = self.losses.allow_missing(missing, self.objects.len(), now);
         for key in &changed {
             self.objects.remove(key);
         }
-        keep.iter().for_each(|key| self.losses.mark_present(key));
+        for key in &keep {
+            self.losses.mark_present(key);
+        }
         for (key, object) in listed {
-            if self.put(key.clone(), object) {
+            let is_changed = self.put(key.clone(), object);
+            if is_changed {
                 changed.push(key);
             }
         }
         changed
     }
 
+    /// Returns how many deletions are postponed as a mass deletion, and when to list again to confirm them.
     pub fn held(&self) -> Option<(usize, Moment)> {
         self.losses.held()
     }

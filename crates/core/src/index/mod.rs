@@ -85,12 +85,12 @@ impl Index {
     /// Returns an empty index with this seed for its hashes. A random seed prevents attackers from choosing
     /// service names whose hashes collide.
     pub fn with_hash_seed(self, seed: u64) -> Index {
-        let renew = |cluster: &ClusterObjects| {
+        let mut clusters = Vec::with_capacity(self.clusters.len());
+        for cluster in &self.clusters {
             let mut renewed = ClusterObjects::new(cluster.policy, seed);
             renewed.max_endpoints = cluster.max_endpoints;
-            renewed
-        };
-        let clusters = self.clusters.iter().map(renew).collect();
+            clusters.push(renewed);
+        }
         Index { seed, clusters, ..self }
     }
 
@@ -112,7 +112,9 @@ impl Index {
 
     /// Limits the number of endpoints of one service in one cluster.
     pub fn with_max_endpoints(mut self, limit: u32) -> Index {
-        self.clusters.iter_mut().for_each(|cluster| cluster.max_endpoints = limit as usize);
+        for cluster in &mut self.clusters {
+            cluster.max_endpoints = limit as usize;
+        }
         self
     }
 
@@ -140,6 +142,7 @@ impl Index {
     pub fn apply(&mut self, cluster: ClusterId, mut update: Update, now: Moment) -> IndexChanges {
         let state = &mut self.clusters[cluster.index()];
         let object_limit = state.limit_objects(&mut update, self.max_objects).map(|limit| (cluster, limit));
+        // A single object over the limit is ignored. A list was only shortened.
         if object_limit.is_some() && matches!(update, Update::Apply(_)) {
             return IndexChanges { limit_exceeded: object_limit, ..IndexChanges::default() };
         }
@@ -148,6 +151,7 @@ impl Index {
         let limit_exceeded = object_limit.or(limit_exceeded.map(|limit_exceeded| (cluster, limit_exceeded)));
         let gateways = state.take_changed_gateways();
         if !was_synced && state.is_synced() {
+            // All services of the cluster become visible at once.
             let services = AllServices::new(vec![(cluster, state)], &self.host_rules, &self.fixed).keys();
             IndexChanges { services, synced: Some(cluster), limit_exceeded, ..IndexChanges::default() }
         } else {
@@ -158,7 +162,10 @@ impl Index {
     /// Ends the expired grace periods, in which services keep their readiness or addresses. Returns the affected services.
     pub fn tick(&mut self, now: Moment) -> IndexChanges {
         let services = self.clusters.iter_mut().flat_map(|cluster| cluster.tick(now)).collect();
-        let gateways = self.clusters.iter_mut().fold(false, |any, cluster| any | cluster.take_changed_gateways());
+        let mut gateways = false;
+        for cluster in &mut self.clusters {
+            gateways |= cluster.take_changed_gateways();
+        }
         IndexChanges { services: sorted_unique_paced(services), gateways, ..IndexChanges::default() }
     }
 
@@ -182,7 +189,8 @@ impl Index {
         mut each: impl FnMut(&'k FederatedKey, Option<&FederatedService>),
     ) {
         services::join_keys(&self.visible(), &self.host_rules, keys, |key, service| {
-            each(key, self.fixed.extend(key, service).as_ref().or(service));
+            let extended = self.fixed.extend(key, service);
+            each(key, extended.as_ref().or(service));
         });
     }
 
@@ -325,14 +333,16 @@ impl Index {
         lists.sort_by_key(|(kind, _)| ObjectKind::CORE.contains(kind));
         for object in objects {
             let kind = object.kind();
-            if let Some((_, list)) =
-                lists.iter_mut().find(|(listed, list)| *listed == kind && list.len() < self.max_objects)
+            if let Some((_, list)) = lists.iter_mut().find(|(listed, _)| *listed == kind)
+                && list.len() < self.max_objects
             {
                 list.push(object);
             }
         }
-        let apply = |(kind, objects)| self.apply(cluster, Update::Reset { kind, objects, keep: Vec::new() }, now);
-        let changes = lists.into_iter().map(apply).collect();
+        let mut changes = Vec::new();
+        for (kind, objects) in lists {
+            changes.push(self.apply(cluster, Update::Reset { kind, objects, keep: Vec::new() }, now));
+        }
         self.clusters[cluster.index()].end_slice_waits(slices_overdue);
         changes
     }

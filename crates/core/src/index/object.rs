@@ -108,7 +108,7 @@ impl ObjectKey {
     }
 
     /// Converts to a service key; `None` if the namespace or name is not a valid DNS label, as no service has such a key.
-    pub(super) fn to_service_key(&self) -> Option<ServiceKey> {
+    pub(crate) fn to_service_key(&self) -> Option<ServiceKey> {
         Some(ServiceKey { namespace: Label::parse(&self.namespace).ok()?, name: Label::parse(&self.name).ok()? })
     }
 }

@@ -66,7 +66,9 @@ impl EntryTable {
         let position = table.find_entry(key_hash, |entry| entry.key() == key.bytes());
         match (position, entry) {
             (Ok(mut occupied), Some(entry)) => *occupied.get_mut() = entry,
-            (Ok(occupied), None) => drop(occupied.remove()),
+            (Ok(occupied), None) => {
+                occupied.remove();
+            }
             (Err(vacant), Some(entry)) => {
                 vacant.into_table().insert_unique(key_hash, entry, |entry| hash.hash_one(entry.key()));
             }
@@ -86,7 +88,11 @@ impl EntryTable {
     /// Iterates over the entries in no particular order and prefetches the next ones.
     pub fn iter(&self) -> impl Iterator<Item = &PackedEntry> {
         let mut ahead = self.table.iter().skip(PREFETCH_BATCH);
-        self.table.iter().inspect(move |_| ahead.next().into_iter().for_each(PackedEntry::prefetch))
+        self.table.iter().inspect(move |_| {
+            if let Some(entry) = ahead.next() {
+                entry.prefetch();
+            }
+        })
     }
 }
 
@@ -109,9 +115,10 @@ impl EntryKey {
         let name = name.as_bytes();
         let mut bytes = [0; 2 * (MAX_LABEL_LENGTH + 1)];
         bytes[..namespace.len()].copy_from_slice(namespace);
-        let at = namespace.len() + 1;
-        bytes[at..at + name.len()].copy_from_slice(name);
-        EntryKey { bytes, length: at + name.len() + 1 }
+        // The byte after each label stays 0.
+        let name_start = namespace.len() + 1;
+        bytes[name_start..name_start + name.len()].copy_from_slice(name);
+        EntryKey { bytes, length: name_start + name.len() + 1 }
     }
 
     fn bytes(&self) -> &[u8] {
@@ -217,14 +224,15 @@ impl<'a> KeyedEntry<'a> {
 
 /// Sorts entries by key, and entries with the same key by cluster.
 pub(super) fn sort_by_key(entries: &mut [KeyedEntry<'_>]) {
-    sort_paced(entries, |one, other| one.cmp_key(other).then_with(|| one.cluster.cmp(&other.cluster)));
+    sort_paced(entries, |a, b| a.cmp_key(b).then_with(|| a.cluster.cmp(&b.cluster)));
 }
 
 /// Returns the namespace and the name from a packed key, and ignores the bytes after the key.
 fn labels(key: &[u8]) -> (&[u8], &[u8]) {
     let mut labels = key.split(|byte| *byte == 0);
-    let mut next = || labels.next().expect("a key has two labels");
-    (next(), next())
+    let namespace = labels.next().expect("a key has two labels");
+    let name = labels.next().expect("a key has two labels");
+    (namespace, name)
 }
 
 #[cfg(test)]

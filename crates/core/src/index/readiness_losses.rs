@@ -74,8 +74,12 @@ impl ReadinessLosses {
         self.ready_count -= usize::from(before == EndpointState::Ready);
         match (before, after) {
             (EndpointState::Ready, EndpointState::Unready) if visible => {
-                let lost = if self.held.is_empty() { &mut self.recent } else { &mut self.held };
-                lost.insert(key.clone(), now + MAX_HOLD);
+                // During a mass loss, further lost services are held at once.
+                if self.held.is_empty() {
+                    self.recent.insert(key.clone(), now + MAX_HOLD);
+                } else {
+                    self.held.insert(key.clone(), now + MAX_HOLD);
+                }
                 self.earlier.remove(key);
             }
             (_, EndpointState::Unready) => {}
@@ -95,12 +99,16 @@ impl ReadinessLosses {
         }
         remove_older_than(&mut self.earlier, MAX_START, now);
         let mut changes = HoldChanges { held: Vec::new(), released: remove_older_than(&mut self.held, MAX_HOLD, now) };
+
+        // The mass loss ends when the held services no longer outnumber the ready ones.
         if !self.held.is_empty() && self.held.len() <= self.ready_count {
             changes.released.extend(self.held.keys().cloned());
             // They still count towards another mass loss.
             self.recent = mem::take(&mut self.held);
             remove_older_than(&mut self.recent, WINDOW, now);
         }
+
+        // A mass loss begins when many services were lost recently, and they outnumber the ready ones.
         if self.held.is_empty() && self.recent.len() >= MIN_MASS_LOSS && self.recent.len() > self.ready_count {
             self.held = mem::take(&mut self.recent);
             for key in mem::take(&mut self.earlier).keys() {

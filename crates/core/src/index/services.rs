@@ -21,17 +21,15 @@ pub(super) fn join_keys<'k>(
 ) {
     let mut joiner = ServiceJoiner::new(visible);
     let mut hashes = Vec::new();
-    let mut prefetch = |keys: &[FederatedKey]| {
-        hashes.clear();
-        for key in keys.iter().filter_map(FederatedKey::as_service).map(EntryKey::new) {
-            hashes.extend(visible.iter().map(|(_, state)| state.entries.hash(&key)));
-        }
-        hashes.iter().zip(visible.iter().cycle()).for_each(|(hash, (_, state))| state.entries.prefetch(*hash));
-    };
+    // While one batch of keys is joined, the entries of the next batch are loaded into the CPU cache.
     let mut next_batches = keys.chunks(PREFETCH_BATCH);
-    next_batches.next().into_iter().for_each(&mut prefetch);
+    if let Some(batch) = next_batches.next() {
+        prefetch_entries(visible, batch, &mut hashes);
+    }
     for keys in keys.chunks(PREFETCH_BATCH) {
-        next_batches.next().into_iter().for_each(&mut prefetch);
+        if let Some(batch) = next_batches.next() {
+            prefetch_entries(visible, batch, &mut hashes);
+        }
         for key in keys {
             let service_key = match key {
                 FederatedKey::Service(service_key) => service_key,
@@ -45,6 +43,18 @@ pub(super) fn join_keys<'k>(
             let entries = entries.filter_map(|(index, (_, state))| Some((index, state.entries.get(&entry_key)?)));
             each(key, joiner.join(service_key, entries));
         }
+    }
+}
+
+/// Starts loading the entries of all `clusters` for `keys` into the CPU cache. `hashes` is a buffer that is reused.
+fn prefetch_entries(clusters: &[ClusterRef<'_>], keys: &[FederatedKey], hashes: &mut Vec<u64>) {
+    hashes.clear();
+    for key in keys.iter().filter_map(FederatedKey::as_service).map(EntryKey::new) {
+        hashes.extend(clusters.iter().map(|(_, cluster)| cluster.entries.hash(&key)));
+    }
+    // The hashes are computed first, so that the processor loads many entries at the same time in this tight loop.
+    for (hash, (_, cluster)) in hashes.iter().zip(clusters.iter().cycle()) {
+        cluster.entries.prefetch(*hash);
     }
 }
 
@@ -74,43 +84,53 @@ impl<'a> AllServices<'a> {
             entries.extend(cluster.entries_with_service().map(|entry| KeyedEntry::new(index, entry)));
         }
         sort_by_key(&mut entries);
-        let has_no_service = |key: &&ServiceKey| !clusters.iter().any(|(_, cluster)| cluster.has_service(key));
-        let imported = clusters.iter().flat_map(|(_, cluster)| cluster.imports.keys()).filter(has_no_service);
-        let configured = fixed.names.iter().filter_map(FederatedKey::as_service).filter(has_no_service);
-        let imported = sorted_unique_paced(imported.chain(configured).cloned().collect());
-        let hosts = clusters.iter().flat_map(|(_, cluster)| cluster.hosts().names());
-        let hosts =
-            sorted_unique_paced(hosts.chain(fixed.names.iter().filter_map(FederatedKey::as_host).cloned()).collect());
+
+        let imported = clusters.iter().flat_map(|(_, cluster)| cluster.imports.keys());
+        let configured = fixed.names.iter().filter_map(FederatedKey::as_service);
+        let without_service =
+            imported.chain(configured).filter(|key| !clusters.iter().any(|(_, cluster)| cluster.has_service(key)));
+        let imported = sorted_unique_paced(without_service.cloned().collect());
+
+        let claimed = clusters.iter().flat_map(|(_, cluster)| cluster.hosts().names());
+        let configured = fixed.names.iter().filter_map(FederatedKey::as_host).cloned();
+        let hosts = sorted_unique_paced(claimed.chain(configured).collect());
         AllServices { clusters, entries, imported, hosts, host_rules, fixed }
     }
 
     /// Returns the number of services. This takes linear time.
     pub fn count(&self) -> usize {
-        paced(self.entries.chunk_by(|one, other| one.cmp_key(other).is_eq())).count()
-            + self.imported.len()
-            + self.hosts.len()
+        group_by_key(&self.entries).count() + self.imported.len() + self.hosts.len()
     }
 
     /// Calls `each` with every service, in the order of their keys.
     pub fn for_each(self, mut each: impl FnMut(&FederatedService)) {
         let mut joiner = ServiceJoiner::new(&self.clusters);
-        let mut complete = |key: FederatedKey, service: Option<&FederatedService>| {
-            self.fixed.extend(&key, service).as_ref().or(service).into_iter().for_each(&mut each);
-        };
-        let ahead = |count| self.entries.iter().skip(count).map(|keyed| keyed.entry);
-        let mut next = ahead(PREFETCH_DISTANCE);
-        let mut later = ahead(2 * PREFETCH_DISTANCE);
-        each_key(&self.entries, self.imported, |key, keyed| {
+        let mut next = self.entries.iter().skip(PREFETCH_DISTANCE);
+        let mut later = self.entries.iter().skip(2 * PREFETCH_DISTANCE);
+        each_key(&self.entries, self.imported, |key, group| {
             // Entries in key order are scattered in memory. The pointer in an entry must be in the cache before
             // the bytes behind it can be prefetched.
-            later.by_ref().take(keyed.len()).for_each(|entry| prefetch(entry));
-            next.by_ref().take(keyed.len()).for_each(PackedEntry::prefetch);
-            let entries = keyed.iter().map(|keyed| (usize::from(keyed.cluster), keyed.entry));
-            let service = joiner.join(&key, entries);
-            complete(key.into(), service);
+            for keyed in later.by_ref().take(group.len()) {
+                prefetch(keyed.entry);
+            }
+            for keyed in next.by_ref().take(group.len()) {
+                keyed.entry.prefetch();
+            }
+
+            let entries = group.iter().map(|keyed| (usize::from(keyed.cluster), keyed.entry));
+            let joined = joiner.join(&key, entries);
+            let extended = self.fixed.extend(&key.into(), joined);
+            if let Some(service) = extended.as_ref().or(joined) {
+                each(service);
+            }
         });
-        paced(&self.hosts)
-            .for_each(|host| complete(host.clone().into(), self.host_rules.join(host, &self.clusters).as_ref()));
+        for host in paced(&self.hosts) {
+            let joined = self.host_rules.join(host, &self.clusters);
+            let extended = self.fixed.extend(&host.clone().into(), joined.as_ref());
+            if let Some(service) = extended.as_ref().or(joined.as_ref()) {
+                each(service);
+            }
+        }
     }
 
     /// Returns the keys in ascending order without duplicates.
@@ -130,14 +150,21 @@ fn each_key(
     mut each: impl FnMut(ServiceKey, &[KeyedEntry<'_>]),
 ) {
     let mut imported = imported.into_iter().peekable();
-    for keyed in paced(entries.chunk_by(|one, other| one.cmp_key(other).is_eq())) {
-        let key = keyed[0].service_key();
+    for group in group_by_key(entries) {
+        let key = group[0].service_key();
         while let Some(before) = imported.next_if(|imported| *imported < key) {
             each(before, &[]);
         }
-        each(key, keyed);
+        each(key, group);
     }
-    imported.for_each(|key| each(key, &[]));
+    for key in imported {
+        each(key, &[]);
+    }
+}
+
+/// Splits sorted `entries` into groups with the same service key.
+fn group_by_key<'s, 'a>(entries: &'s [KeyedEntry<'a>]) -> impl Iterator<Item = &'s [KeyedEntry<'a>]> {
+    paced(entries.chunk_by(|a, b| a.cmp_key(b).is_eq()))
 }
 
 /// Builder that merges the clusters' objects into one `FederatedService` at a time, and reuses its buffers for the next.
@@ -186,9 +213,12 @@ impl<'a> ServiceJoiner<'a> {
             }
         }
         if *has_imports {
-            let import_of = |(id, state): &ClusterRef<'_>| Some((*id, state.imports.get(key)?.clone()));
             service.imports.clear();
-            service.imports.extend(clusters.iter().filter_map(import_of));
+            for (id, state) in clusters.iter() {
+                if let Some(import) = state.imports.get(key) {
+                    service.imports.push((*id, import.clone()));
+                }
+            }
         }
         (!service.backends.is_empty() || !service.imports.is_empty()).then_some(service)
     }

@@ -42,6 +42,11 @@ impl StoredEntry<'_> {
             && self.service.as_ref().is_some_and(|service| service.has_selector && service.readiness.is_none())
     }
 
+    /// Returns the number of endpoints in all slices.
+    pub fn endpoint_count(&self) -> usize {
+        self.slices.iter().map(|slice| slice.endpoint_count).sum()
+    }
+
     /// Returns the best endpoint state in all slices: ready is better than unready, which is better than no endpoint.
     pub fn endpoint_state(&self) -> EndpointState {
         self.slices.iter().map(|slice| slice.state).max().unwrap_or(EndpointState::NoEndpoint)
@@ -70,33 +75,37 @@ impl StoredEntry<'_> {
         let Some(minimum) = minimum.filter(|_| !self.slices.is_empty()) else { return false };
         // A dual-stack pod is in one slice of each family, and a pod that moves can be in two of the same.
         let mut families = [BTreeMap::<IpAddr, bool>::new(), BTreeMap::new()];
-        for endpoint in self.slices.iter().flat_map(|slice| slice.endpoints.iter()).filter(|e| !e.terminating) {
-            for address in endpoint.addresses.iter().take(1) {
-                *families[usize::from(address.is_ipv6())].entry(*address).or_default() |=
-                    endpoint.ready && endpoint.serving;
-            }
+        let endpoints = self.slices.iter().flat_map(|slice| slice.endpoints.iter());
+        for endpoint in endpoints.filter(|endpoint| !endpoint.terminating) {
+            let Some(&address) = endpoint.addresses.first() else { continue };
+            let pods = &mut families[usize::from(address.is_ipv6())];
+            *pods.entry(address).or_default() |= endpoint.ready && endpoint.serving;
         }
-        !families.iter().any(|pods| minimum.is_met(pods.values().filter(|ready| **ready).count(), pods.len()))
+        !families.iter().any(|pods| {
+            let ready_count = pods.values().filter(|is_ready| **is_ready).count();
+            minimum.is_met(ready_count, pods.len())
+        })
     }
 
     /// Returns whether the Service has a ready endpoint for `port`, or for any port if that is `None`.
     pub fn port_state(&self, port: Option<&BackendPort>, rules: ReadinessRules) -> PortState {
         let Some(service) = &self.service else { return PortState::MissingService };
-        let is_named = |other: &Port| match port {
-            Some(BackendPort::Number(number)) => other.number == *number && other.protocol == Protocol::Tcp,
-            Some(BackendPort::Name(name)) => other.name.as_ref() == Some(name),
-            None => false,
-        };
-        // Only manifests and headless Services can lack ports.
-        let is_missing = port.is_some() && !service.ports.is_empty() && !service.ports.to_ports().any(|p| is_named(&p));
-        match self.readiness_with(rules, true) {
-            _ if service.is_external_name => PortState::Unknown,
-            Readiness { ready: false, .. } => PortState::Unready,
-            _ if is_missing => PortState::MissingPort,
-            Readiness { has_foreign_ports: true, .. } if port.is_some() => PortState::UnreadyPort,
-            Readiness { unready_ports, .. } if unready_ports.iter().any(is_named) => PortState::UnreadyPort,
-            Readiness { .. } => PortState::Ready,
+        if service.is_external_name {
+            return PortState::Unknown;
         }
+        let readiness = self.readiness_with(rules, true);
+        if !readiness.ready {
+            return PortState::Unready;
+        }
+        let Some(reference) = port else { return PortState::Ready };
+        // Only manifests and headless Services can lack ports.
+        if !service.ports.is_empty() && !service.ports.to_ports().any(|port| refers_to(reference, &port)) {
+            return PortState::MissingPort;
+        }
+        if readiness.has_foreign_ports || readiness.unready_ports.iter().any(|port| refers_to(reference, port)) {
+            return PortState::UnreadyPort;
+        }
+        PortState::Ready
     }
 
     /// Returns everything that follows from the slices, except the pods.
@@ -105,6 +114,8 @@ impl StoredEntry<'_> {
         ReportedReadiness { overall: self.readiness(rules), as_backend }
     }
 
+    /// Returns the readiness without the check of `min-ready`. If `needs_ports` is true, an endpoint counts only for
+    /// the ports of its slice.
     fn readiness_with(&self, rules: ReadinessRules, needs_ports: bool) -> Readiness {
         let Some(service) = &self.service else { return Readiness::default() };
         if let Some(reported) = &service.readiness {
@@ -118,19 +129,28 @@ impl StoredEntry<'_> {
         let mut incomplete = Vec::new();
         let mut is_starting = false;
         for slice in self.slices.iter() {
-            // Kubernetes lists the ports in the order of the Service.
             if slice.state < required {
                 is_starting |= slice.is_starting;
-            } else if !needs_ports || slice.has_all_ports || slice.ports.names().eq(service.ports.names()) {
-                return Readiness { ready: true, ..Readiness::default() };
-            } else {
-                incomplete.push(slice.ports);
+                continue;
             }
+            // Kubernetes lists the ports in the order of the Service.
+            if !needs_ports || slice.has_all_ports || slice.ports.names().eq(service.ports.names()) {
+                return Readiness { ready: true, ..Readiness::default() };
+            }
+            incomplete.push(slice.ports);
         }
-        match incomplete.is_empty() {
-            true => Readiness { is_starting, ..Readiness::default() },
-            false => service.readiness_by_port(&incomplete),
+        if incomplete.is_empty() {
+            return Readiness { is_starting, ..Readiness::default() };
         }
+        service.readiness_by_port(&incomplete)
+    }
+}
+
+/// Reports whether a route's `reference` to a port, by number or by name, means this `port` of a Service.
+fn refers_to(reference: &BackendPort, port: &Port) -> bool {
+    match reference {
+        BackendPort::Number(number) => port.number == *number && port.protocol == Protocol::Tcp,
+        BackendPort::Name(name) => port.name.as_ref() == Some(name),
     }
 }
 
@@ -256,9 +276,16 @@ impl<'a> StoredService<'a> {
 
     /// Returns the addresses in the Service's status. Those in annotations prove nothing, because anybody can write them.
     pub fn assigned_addresses(&self) -> impl Iterator<Item = Address<'_>> {
-        let own = self.ingress.iter().map(Address::Ip).chain(self.hostnames.iter().map(Address::Name));
-        let replaced = self.replaced_status.iter().flat_map(|status| Address::all([&**status]));
-        own.filter(|_| self.replaced_status.is_none()).chain(replaced)
+        // If annotations have replaced the addresses, `ingress` and `hostnames` have the annotated ones.
+        let is_annotated = self.replaced_status.is_some();
+        let published = self.ingress.iter().map(Address::Ip).chain(self.hostnames.iter().map(Address::Name));
+        let replaced = self.replaced_status.iter().flat_map(|status| Address::all(status));
+        published.filter(move |_| !is_annotated).chain(replaced)
+    }
+
+    /// Reports whether `address` is one of the [addresses in the Service's status](StoredService::assigned_addresses).
+    pub fn has_assigned_address(&self, address: Address<'_>) -> bool {
+        self.assigned_addresses().any(|assigned| assigned == address)
     }
 
     /// Returns the probe settings; `None`: the defaults.
@@ -302,13 +329,16 @@ impl<'a> StoredSlice<'a> {
     /// Packs a slice with its first `max_endpoints` endpoints.
     pub fn new(slice: &'a EndpointSlice, max_endpoints: usize, arena: &'a Bump) -> StoredSlice<'a> {
         let endpoints = &slice.endpoints[..slice.endpoints.len().min(max_endpoints)];
-        let state = |endpoint: &Endpoint| match endpoint.ready && endpoint.serving {
-            true => EndpointState::Ready,
-            false => EndpointState::Unready,
+        let state = if endpoints.is_empty() {
+            EndpointState::NoEndpoint
+        } else if endpoints.iter().any(|endpoint| endpoint.ready && endpoint.serving) {
+            EndpointState::Ready
+        } else {
+            EndpointState::Unready
         };
         StoredSlice {
             name: slice.name.as_bytes(),
-            state: endpoints.iter().map(state).max().unwrap_or(EndpointState::NoEndpoint),
+            state,
             is_starting: endpoints.iter().any(|endpoint| endpoint.ready && !endpoint.serving),
             has_all_ports: slice.has_all_ports,
             endpoint_count: endpoints.len(),
@@ -392,8 +422,8 @@ impl<'a, T: Serialize + Deserialize<'a>> PackedList<'a, T> {
             if rest.is_empty() {
                 return None;
             }
-            let item;
-            (item, rest) = postcard::take_from_bytes(rest).expect("the list has encoded its items");
+            let (item, remaining) = postcard::take_from_bytes(rest).expect("the list has encoded its items");
+            rest = remaining;
             Some(item)
         })
     }
@@ -425,9 +455,14 @@ pub(super) fn new_arena() -> Bump {
 /// Encodes the items one after the other.
 pub(super) fn encode<T: Serialize>(items: impl IntoIterator<Item: Borrow<T>>, arena: &Bump) -> &[u8] {
     let items = items.into_iter();
-    let bytes = bumpalo::collections::Vec::with_capacity_in(items.size_hint().0.min(1) * 64, arena);
+    // An empty list needs no space in the arena.
+    let (min_count, _) = items.size_hint();
+    let capacity = if min_count == 0 { 0 } else { 64 };
+    let bytes = bumpalo::collections::Vec::with_capacity_in(capacity, arena);
     let mut serializer = postcard::Serializer { output: ArenaOutput(bytes) };
-    items.for_each(|item| item.borrow().serialize(&mut serializer).expect("stored types can be encoded"));
+    for item in items {
+        item.borrow().serialize(&mut serializer).expect("stored types can be encoded");
+    }
     serializer.output.0.into_bump_slice()
 }
 

@@ -18,6 +18,7 @@
 use std::num::NonZeroU16;
 
 use super::gateway_services::{GatewayService, ServiceSearch};
+use super::listeners::listener_covers;
 use super::{Address, StoredKey};
 use crate::index::cluster::ClusterObjects;
 use crate::index::stored::PortState;
@@ -41,6 +42,7 @@ pub(super) struct Path<'a> {
     pub gateway: Option<&'a Gateway>,
     /// Addresses to publish.
     pub addresses: &'a GatewayAddresses,
+    /// True if these addresses belong to an internal load balancer.
     pub is_internal: bool,
     /// Services of the gateway itself; empty if none was found.
     pub services: Vec<GatewayService<'a>>,
@@ -48,9 +50,11 @@ pub(super) struct Path<'a> {
     pub ports: Vec<GatewayPort>,
     /// Ports that should serve the host name, but whose listeners have a fault, such as a missing certificate.
     pub broken_ports: Vec<(NonZeroU16, Reason)>,
+    /// True if the parent has accepted the route. It is always true for an Ingress.
     pub is_accepted: bool,
     /// First evidence against the path; `None` if it is ready.
     pub unready: Option<Reason>,
+    /// Lowest grade to which any evidence has limited the path.
     pub grade: Grade,
     /// Fault of a rule that gets requests. Other routes on the same gateway cannot make up for it.
     pub failing_rule: Option<Reason>,
@@ -60,22 +64,49 @@ pub(super) struct Path<'a> {
     pub failing_matches: Vec<u32>,
     /// True if the route uses only HTTP listeners, although its parent has an HTTPS listener for the host name.
     pub skips_https: bool,
-    /// Everything that the path takes from the route, its listeners and its backends.
+    /// Encoded properties of the route, its listeners and its backends. Host names with equal profiles share one table
+    /// entry.
     pub profile: NameProfile,
 }
 
 /// Parent of a route that serves a host name.
 pub(super) struct Attachment<'a> {
+    /// Entry of the route's `parentRefs`, with its conditions.
     pub parent: &'a RouteParent,
+    /// Gateway that receives the requests.
     pub gateway: &'a Gateway,
     /// Direct parent of the route: `gateway` or one of its ListenerSets.
-    pub owner: &'a Gateway,
-    /// Listeners of `owner` that serve the host name.
+    pub listener_owner: &'a Gateway,
+    /// Listeners of `listener_owner` that serve the host name.
     pub listeners: Vec<&'a GatewayListener>,
 }
 
+impl Attachment<'_> {
+    /// Reports whether the route attaches only to HTTP listeners, although its parent has an HTTPS listener for `host`.
+    fn skips_https(&self, host: &HostName) -> bool {
+        let uses_only_http = self.listeners.iter().all(|listener| listener.protocol == ListenerProtocol::Http);
+        let mut offered = self.listener_owner.listeners.iter();
+        uses_only_http
+            && offered.any(|listener| listener.protocol == ListenerProtocol::Https && listener_covers(listener, host))
+    }
+}
+
+/// Listener to which a route attaches, with the reason why it does not serve the host name.
+struct CheckedListener<'a> {
+    listener: &'a GatewayListener,
+    fault: Option<Reason>,
+}
+
+/// Result of checking the listeners of a path.
+struct ListenerEvidence {
+    /// True if a listener that the path uses has the condition `Programmed: True`.
+    is_programmed: bool,
+    /// Fault of the first listener, if all of them have one.
+    fault: Option<Reason>,
+}
+
 impl<'a> Path<'a> {
-    /// Returns the path through an Ingress.
+    /// Returns the path by which requests for `host` pass an Ingress, with all evidence against it.
     pub fn of_ingress(route: &'a Route, host: &HostName, objects: &'a ClusterObjects) -> Path<'a> {
         let mut path = Path::new(route, host, None, true);
         path.ports.clone_from(&route.ports);
@@ -85,46 +116,60 @@ impl<'a> Path<'a> {
         path
     }
 
-    /// Returns the path through a route's parent. If `has_own_target` is false, the route's annotation `target` is ignored.
+    /// Returns the path by which requests for `host` pass one parent of a route (`attachment`), with all evidence
+    /// against it. If `uses_route_target` is false, the addresses in the route's annotation `target` are ignored.
     pub fn of_route(
         route: &'a Route,
         host: &HostName,
         attachment: &Attachment<'a>,
-        has_own_target: bool,
+        uses_route_target: bool,
         objects: &'a ClusterObjects,
     ) -> Path<'a> {
-        let Attachment { parent, gateway, owner, ref listeners } = *attachment;
-        let mut path = Path::new(route, host, Some(gateway), has_own_target);
-        let (is_confirmed, fault) = path.select_listeners(attachment, host, objects);
+        let Attachment { parent, gateway, listener_owner, ref listeners } = *attachment;
+        let mut path = Path::new(route, host, Some(gateway), uses_route_target);
+        let evidence = path.select_listeners(attachment, host, objects);
         path.find_services(objects);
-        [gateway, owner].into_iter().for_each(|own| path.check_programmed(own, is_confirmed));
-        fault.into_iter().for_each(|reason| path.count_against(Grade::Doubtful, reason));
-        let mut https = owner.listeners.iter().filter(|own| own.protocol == ListenerProtocol::Https);
-        path.skips_https = listeners.iter().all(|own| own.protocol == ListenerProtocol::Http)
-            && https.any(|own| own.host.as_ref().is_none_or(|name| name.covers(host)));
-        path.profile.add((owner.parent.as_ref().map(|_| &owner.programmed), listeners.len(), path.skips_https));
-        listeners.iter().for_each(|own| path.profile.add((own.port, own.protocol, &own.programmed)));
-        path.check_conditions(parent, objects);
+        path.skips_https = attachment.skips_https(host);
+
+        let listener_set_condition = listener_owner.parent.is_some().then_some(&listener_owner.programmed);
+        path.profile.add((listener_set_condition, listeners.len(), path.skips_https));
+        for listener in listeners {
+            path.profile.add((listener.port, listener.protocol, &listener.programmed));
+        }
+
+        // The order matters, because the first evidence against the path is the reason that users see.
+        path.check_programmed(gateway, evidence.is_programmed);
+        path.check_programmed(listener_owner, evidence.is_programmed);
+        if let Some(reason) = evidence.fault {
+            path.count_against(Grade::Doubtful, reason);
+        }
+        path.check_route_conditions(parent, objects);
         path.check_gateway(listeners, objects);
         path.check_backends(objects);
         path
     }
 
-    /// Returns a path without ports and without evidence against it.
-    fn new(route: &'a Route, host: &HostName, gateway: Option<&'a Gateway>, has_own_target: bool) -> Path<'a> {
-        let status = gateway.map_or(&route.addresses, |gateway| &gateway.addresses);
-        let mut targets =
-            has_own_target.then_some(&route.annotations).into_iter().chain(gateway.map(|gateway| &gateway.annotations));
+    /// Returns a path without ports and without evidence against it. `gateway` is `None` for an Ingress.
+    ///
+    /// The addresses come from the first of these that has any: the route's annotation `target` (only if
+    /// `uses_route_target`), the same annotation of the Gateway, or the status of the Gateway or Ingress.
+    fn new(route: &'a Route, host: &HostName, gateway: Option<&'a Gateway>, uses_route_target: bool) -> Path<'a> {
+        let addresses = match gateway {
+            _ if uses_route_target && !route.annotations.target.is_empty() => &route.annotations.target,
+            Some(gateway) if !gateway.annotations.target.is_empty() => &gateway.annotations.target,
+            Some(gateway) => &gateway.addresses,
+            None => &route.addresses,
+        };
         let rule = rule_for(route, host);
         let mut profile = NameProfile::default();
-        profile.add((gateway.map(|own| &own.key), route.key.kind, &route.addresses, &route.ports));
+        profile.add((gateway.map(|gateway| &gateway.key), route.key.kind, &route.addresses, &route.ports));
         profile.add((&route.annotations, rule.has_backends(), rule.has_unknown_backend, rule.tls));
         Path {
             route,
             rule,
             profile,
             gateway,
-            addresses: targets.find(|own| !own.target.is_empty()).map_or(status, |own| &own.target),
+            addresses,
             is_internal: false,
             services: Vec::new(),
             ports: Vec::new(),
@@ -139,223 +184,326 @@ impl<'a> Path<'a> {
         }
     }
 
+    /// Returns the key of the Gateway that receives the requests; `None` for an Ingress.
     pub fn gateway_key(&self) -> Option<&'a GatewayKey> {
         self.gateway.map(|gateway| &gateway.key)
     }
 
-    /// Records evidence against the path, which limits it to `grade`.
+    /// Records evidence against the path. Its grade drops to at most `grade`, and `reason` is kept if it is the first
+    /// one.
     pub fn count_against(&mut self, grade: Grade, reason: Reason) {
         self.grade = self.grade.min(grade);
         self.unready.get_or_insert(reason);
     }
 
-    /// Reports whether the gateway serves the host name on `port` by this path.
+    /// Reports whether this path has a listener without a fault on `port`. Evidence against other links is not
+    /// considered.
     pub fn serves(&self, port: NonZeroU16) -> bool {
-        self.ports.iter().any(|(own, _)| *own == port) && self.broken_ports.iter().all(|(own, _)| *own != port)
+        let has_port = self.ports.iter().any(|(number, _)| *number == port);
+        let is_broken = self.broken_ports.iter().any(|(number, _)| *number == port);
+        has_port && !is_broken
     }
 
     /// Returns the addresses in the status of the Gateway or Ingress.
-    fn status(&self) -> &'a GatewayAddresses {
+    fn status_addresses(&self) -> &'a GatewayAddresses {
         self.gateway.map_or(&self.route.addresses, |gateway| &gateway.addresses)
     }
 
-    /// Reports whether an annotation gives the addresses.
-    fn has_target(&self) -> bool {
-        !std::ptr::eq(self.status(), self.addresses)
+    /// Reports whether the published addresses come from an annotation `target` instead of the status.
+    fn has_annotated_addresses(&self) -> bool {
+        // `addresses` refers either to the status itself or to an annotation, so the references are compared.
+        !std::ptr::eq(self.status_addresses(), self.addresses)
     }
 
-    /// Sets the working and the broken ports. Returns whether the status confirms their listeners, and a fault if none works.
+    /// Checks the listeners of `attachment`, and sets `ports` and `broken_ports` from them.
+    ///
+    /// A listener has a fault if a more specific one takes the requests for `host`, or if it has `Programmed: False`.
+    /// The path uses the listeners without a fault, or all of them if each has one.
     fn select_listeners(
         &mut self,
         attachment: &Attachment<'_>,
         host: &HostName,
         objects: &ClusterObjects,
-    ) -> (bool, Option<Reason>) {
-        let rival = |listener| objects.hosts().gateways.find_rival(attachment.gateway, listener, host);
-        let mut all: Vec<_> = attachment.listeners.iter().map(|&listener| (listener, rival(listener))).collect();
-        self.profile.add(Vec::from_iter(all.iter().map(|(_, rival)| rival.is_some())));
-        // The fault of the listener that gets the requests explains most, so it comes first.
-        all.sort_by_key(|(_, rival)| rival.is_some());
-        for (listener, fault) in all.iter_mut().filter(|(own, _)| matches!(own.programmed, Condition::False(_))) {
-            let gateway = attachment.owner.key.clone();
-            let condition = listener.programmed.clone();
-            fault.get_or_insert(Reason::ListenerNotProgrammed {
-                gateway,
-                listener: listener.name.to_string(),
-                condition,
-            });
+    ) -> ListenerEvidence {
+        let mut listeners = Vec::with_capacity(attachment.listeners.len());
+        for &listener in &attachment.listeners {
+            let fault = objects.hosts().gateways.find_rival(attachment.gateway, listener, host);
+            listeners.push(CheckedListener { listener, fault });
         }
-        let works = |port| all.iter().any(|(listener, fault)| listener.port == port && fault.is_none());
-        let faults = all.iter().filter_map(|(listener, fault)| Some((listener.port, fault.clone()?)));
-        self.broken_ports = faults.filter(|(port, _)| !works(*port)).collect();
-        prefer(&mut all, |(_, fault)| fault.is_none());
-        let fault = all.first().and_then(|(_, fault)| fault.clone());
+        let has_rival: Vec<bool> = listeners.iter().map(|checked| checked.fault.is_some()).collect();
+        self.profile.add(has_rival);
+
+        // The fault of the listener that gets the requests explains most, so listeners without a rival come first.
+        listeners.sort_by_key(|checked| checked.fault.is_some());
+        for CheckedListener { listener, fault } in &mut listeners {
+            if fault.is_none() && matches!(listener.programmed, Condition::False(_)) {
+                *fault = Some(Reason::ListenerNotProgrammed {
+                    gateway: attachment.listener_owner.key.clone(),
+                    listener: listener.name.to_string(),
+                    condition: listener.programmed.clone(),
+                });
+            }
+        }
+
+        // A port is broken only if all its listeners have a fault.
+        for CheckedListener { listener, fault } in &listeners {
+            let Some(fault) = fault else { continue };
+            let port = listener.port;
+            let works = listeners.iter().any(|checked| checked.listener.port == port && checked.fault.is_none());
+            if !works {
+                self.broken_ports.push((port, fault.clone()));
+            }
+        }
+
+        prefer(&mut listeners, |checked| checked.fault.is_none());
+        let fault = listeners.first().and_then(|checked| checked.fault.clone());
         // If the status confirms only some listeners, the others are new and may not work yet.
-        prefer(&mut all, |(listener, _)| listener.programmed == Condition::True);
-        self.ports = all.iter().map(|(listener, _)| (listener.port, listener.protocol)).collect();
-        (all.iter().any(|(listener, _)| listener.programmed == Condition::True), fault)
+        prefer(&mut listeners, |checked| checked.listener.programmed == Condition::True);
+        self.ports = listeners.iter().map(|checked| (checked.listener.port, checked.listener.protocol)).collect();
+        let is_programmed = listeners.iter().any(|checked| checked.listener.programmed == Condition::True);
+        ListenerEvidence { is_programmed, fault }
     }
 
-    /// Finds the gateway's Services, and whether its load balancer is internal.
+    /// Finds the Services whose pods are the gateway, and decides whether the published addresses are those of an
+    /// internal load balancer. Sets `services` and `is_internal`; `ports` must already be set.
     fn find_services(&mut self, objects: &'a ClusterObjects) {
         let search = ServiceSearch { objects, gateway: self.gateway, ports: &self.ports };
-        let status = self.status();
-        self.services = search.find(self.addresses, status);
-        let declared = self.addresses.is_internal.or(self.gateway.and_then(|own| own.annotations.target.is_internal));
-        let repeats_status =
-            || Address::all([self.addresses]).any(|own| Address::all([status]).any(|other| other == own));
-        let declared = declared.or(status.is_internal.filter(|_| repeats_status()));
-        // Only a Service with the published address says who can reach that address.
-        let is_internal = |services: &[GatewayService<'_>]| services.iter().any(GatewayService::is_internal);
-        self.is_internal =
-            declared.unwrap_or_else(|| match self.services.iter().all(|own| own.has_address(self.addresses)) {
-                true => is_internal(&self.services),
-                false => is_internal(&search.at(self.addresses)),
-            });
+        self.services = search.find(self.addresses, self.status_addresses());
+        // Without a declaration, only a Service with a published address says who can reach that address.
+        self.is_internal = if let Some(is_internal) = self.declared_is_internal() {
+            is_internal
+        } else if self.services.iter().all(|service| service.has_address(self.addresses)) {
+            self.services.iter().any(GatewayService::is_internal)
+        } else {
+            search.find_by_address(self.addresses).iter().any(GatewayService::is_internal)
+        };
     }
 
-    /// Checks the condition `Programmed` of a Gateway or ListenerSet. `is_confirmed` is true if the path's listener has it.
-    fn check_programmed(&mut self, gateway: &Gateway, is_confirmed: bool) {
-        let is_served = |&(port, _): &GatewayPort| {
-            let mut ready = self.services.iter().filter(|own| own.has_ready_pods() && own.serves(port) == Some(true));
-            ready.any(|service| self.has_target() || service.has_address(self.addresses))
-        };
+    /// Returns whether the route or Gateway declares the published addresses to be internal; `None` if neither says so.
+    fn declared_is_internal(&self) -> Option<bool> {
+        let of_gateway = self.gateway.and_then(|gateway| gateway.annotations.target.is_internal);
+        if let Some(is_internal) = self.addresses.is_internal.or(of_gateway) {
+            return Some(is_internal);
+        }
+        // A declaration for the status also applies to annotated addresses that repeat one of the status.
+        let status = self.status_addresses();
+        status.is_internal.filter(|_| Address::overlap(self.addresses, status))
+    }
+
+    /// Counts against the path if `gateway`, a Gateway or ListenerSet, is not programmed. `has_programmed_listener` is
+    /// true if a listener of the path has `Programmed: True`.
+    fn check_programmed(&mut self, gateway: &Gateway, has_programmed_listener: bool) {
         let is_programmed = match &gateway.programmed {
             Condition::True => true,
             // Traefik omits the condition of the Gateway while any of its listeners has a fault.
-            Condition::Missing => is_confirmed,
-            Condition::False(reason) => SERVICE_REASONS.contains(&&**reason) && self.ports.iter().all(is_served),
+            Condition::Missing => has_programmed_listener,
+            // A status can be outdated. If it blames the address or the pods, a working Service overrules it.
+            Condition::False(reason) => {
+                SERVICE_REASONS.contains(&&**reason)
+                    && self.ports.iter().all(|(port, _)| self.has_working_service(*port))
+            }
         };
-        if !is_programmed {
-            let key = gateway.key.clone();
-            let reason = match gateway.accepted.clone() {
-                condition @ Condition::False(_) => Reason::RefusedGateway { gateway: key, condition },
-                Condition::True | Condition::Missing => {
-                    Reason::NotProgrammed { gateway: key, condition: gateway.programmed.clone() }
-                }
-            };
-            self.count_against(Grade::Doubtful, reason);
+        if is_programmed {
+            return;
         }
+        let key = gateway.key.clone();
+        let reason = match &gateway.accepted {
+            Condition::False(_) => Reason::RefusedGateway { gateway: key, condition: gateway.accepted.clone() },
+            Condition::True | Condition::Missing => {
+                Reason::NotProgrammed { gateway: key, condition: gateway.programmed.clone() }
+            }
+        };
+        self.count_against(Grade::Doubtful, reason);
     }
 
-    fn check_conditions(&mut self, parent: &RouteParent, objects: &ClusterObjects) {
-        let route = || self.route.key.to_string();
+    /// Reports whether one of the gateway's Services has ready pods for `port`, and has a published address. Annotated
+    /// addresses need not be those of the Service.
+    fn has_working_service(&self, port: NonZeroU16) -> bool {
+        self.services.iter().any(|service| {
+            service.has_ready_pods()
+                && service.may_serve(port)
+                && (self.has_annotated_addresses() || service.has_address(self.addresses))
+        })
+    }
+
+    /// Counts against the path if the route's status for `parent` lacks `Accepted: True`, or has `ResolvedRefs: False`.
+    fn check_route_conditions(&mut self, parent: &RouteParent, objects: &ClusterObjects) {
         self.is_accepted = parent.accepted == Condition::True;
-        let is_unresolved =
-            matches!(&parent.resolved_refs, Condition::False(reason) if !self.blames_idle_backend(reason, objects));
+        let is_unresolved = match &parent.resolved_refs {
+            Condition::False(reason) => !self.blames_idle_backend(reason, objects),
+            Condition::True | Condition::Missing => false,
+        };
         self.profile.add((self.is_accepted, is_unresolved));
         if !self.is_accepted {
-            let gateway = parent.gateway.clone();
-            let condition = parent.accepted.clone();
-            self.count_against(Grade::Doubtful, Reason::NotAccepted { route: route(), gateway, condition });
+            let reason = Reason::NotAccepted {
+                route: self.route.key.to_string(),
+                gateway: parent.gateway.clone(),
+                condition: parent.accepted.clone(),
+            };
+            self.count_against(Grade::Doubtful, reason);
         } else if is_unresolved {
-            let condition = parent.resolved_refs.clone();
-            self.count_against(Grade::Doubtful, Reason::UnresolvedRefs { route: route(), condition });
+            let reason =
+                Reason::UnresolvedRefs { route: self.route.key.to_string(), condition: parent.resolved_refs.clone() };
+            self.count_against(Grade::Doubtful, reason);
         }
     }
 
     /// Reports whether `ResolvedRefs: False` with this `reason` can only concern a backend that answers no client, such as
     /// a canary with the weight 0 whose Service does not exist yet.
     fn blames_idle_backend(&self, reason: &str, objects: &ClusterObjects) -> bool {
-        let is_blameless = |RouteBackend { service, port }: &RouteBackend| match reason {
-            "BackendNotFound" => !matches!(
-                objects.port_state(service, port.as_ref()),
-                PortState::MissingService | PortState::MissingPort
-            ),
-            "RefNotPermitted" => service.namespace == self.route.key.namespace,
+        let has_idle_backend = self.rule.split.as_ref().is_some_and(|split| split.has_idle_backend);
+        if !has_idle_backend || self.rule.has_unknown_backend {
+            return false;
+        }
+        // `rule.backends` has only the backends that get requests. The reason must fit none of them.
+        self.rule.backends.iter().all(|backend| match reason {
+            "BackendNotFound" => {
+                let state = objects.port_state(&backend.service, backend.port.as_ref());
+                !matches!(state, PortState::MissingService | PortState::MissingPort)
+            }
+            // Only a reference to another namespace needs a ReferenceGrant.
+            "RefNotPermitted" => backend.service.namespace == self.route.key.namespace,
             _ => false,
-        };
-        self.rule.split.as_ref().is_some_and(|split| split.has_idle_backend)
-            && !self.rule.has_unknown_backend
-            && self.rule.backends.iter().all(is_blameless)
+        })
     }
 
-    /// Checks the load balancer and the gateway's pods. A gateway that has crashed cannot update its own status.
+    /// Counts against the path if the gateway has no load balancer, or no ready pod for one of its ports. A gateway
+    /// that has crashed cannot update its own status, so its Services are examined too.
+    ///
+    /// It also replaces the ports of the `listeners` by those of the load balancer. An Ingress has no listeners.
     fn check_gateway(&mut self, listeners: &[&GatewayListener], objects: &ClusterObjects) {
+        self.check_load_balancer(objects);
+        if let Some(gateway) = self.gateway {
+            for (port, _) in &mut self.ports {
+                *port = load_balancer_port(*port, listeners, gateway, &self.services);
+            }
+            for (port, _) in &mut self.broken_ports {
+                *port = load_balancer_port(*port, listeners, gateway, &self.services);
+            }
+        }
+        if let Some(reason) = self.port_without_endpoints() {
+            self.count_against(Grade::WithoutEndpoints, reason);
+        }
+    }
+
+    /// Counts against the path if the status of the Gateway or Ingress has no address, or if all the gateway's Services
+    /// still wait for a load balancer. Neither matters if an annotation gives the addresses.
+    fn check_load_balancer(&mut self, objects: &ClusterObjects) {
         let key = match self.gateway {
             Some(gateway) => StoredKey::Gateway(gateway.key.clone()),
             None => StoredKey::Route(self.route.key.clone()),
         };
         let has_lost_addresses = objects.hosts().lost_addresses.contains_key(&key);
+        // The status of an Ingress is a property of the name. That of a Gateway is shared, so profiles omit it.
         self.profile.add(self.gateway.is_none() && has_lost_addresses);
-        if !self.has_target() && (self.addresses.is_empty() || has_lost_addresses) {
-            let object = self.gateway_key().map_or_else(|| self.route.key.to_string(), ToString::to_string);
+        if self.has_annotated_addresses() {
+            return;
+        }
+
+        if self.addresses.is_empty() || has_lost_addresses {
+            let object = match self.gateway {
+                Some(gateway) => gateway.key.to_string(),
+                None => self.route.key.to_string(),
+            };
             self.count_against(Grade::Doubtful, Reason::NoAddress { object });
         }
-        let needs_load_balancer = !self.has_target() && self.gateway.is_some_and(|own| !own.has_fixed_address);
+        let needs_load_balancer = self.gateway.is_some_and(|gateway| !gateway.has_fixed_address);
         if let Some(first) = self.services.first()
             && needs_load_balancer
             && self.services.iter().all(GatewayService::is_pending)
         {
             self.count_against(Grade::Doubtful, Reason::GatewayWithoutLoadBalancer(first.key.clone()));
         }
-        self.translate_ports(listeners);
-        let services = &self.services;
-        let without_endpoints = self.ports.iter().find_map(|&(port, _)| {
-            let service = services.iter().find(|service| service.serves(port) == Some(false))?.key.clone();
-            let has_other = services.iter().any(|service| service.serves(port) == Some(true));
-            (!has_other).then_some(Reason::GatewayWithoutEndpoints { service, port })
-        });
-        if let Some(reason) = without_endpoints {
-            self.count_against(Grade::WithoutEndpoints, reason);
-        }
     }
 
-    /// Replaces the ports of listeners by those of the load balancer. In Traefik's chart, the listeners have the ports of
-    /// the container, 8000 and 8443, and the Service has 80 and 443.
-    fn translate_ports(&mut self, listeners: &[&GatewayListener]) {
-        let Some(gateway) = self.gateway else { return };
-        let is_exposed = |port| self.services.iter().any(|service| service.serves(port).is_some());
-        let translate = |port: &mut NonZeroU16| {
-            let listener = listeners.iter().find(|listener| listener.port == *port);
-            let Some(default) = listener.map(|listener| listener.protocol.default_port()) else { return };
-            if !is_exposed(*port) && is_exposed(default) && gateway.listeners.iter().all(|other| other.port != default)
-            {
-                *port = default;
+    /// Returns a reason for the first port of the path that the gateway's Services have, but without a ready endpoint.
+    /// A port that none of the Services has is no evidence.
+    fn port_without_endpoints(&self) -> Option<Reason> {
+        for &(port, _) in &self.ports {
+            if self.services.iter().any(|service| service.may_serve(port)) {
+                continue;
             }
-        };
-        self.ports.iter_mut().for_each(|(port, _)| translate(port));
-        self.broken_ports.iter_mut().for_each(|(port, _)| translate(port));
+            if let Some(service) = self.services.iter().find(|service| service.has_port(port)) {
+                return Some(Reason::GatewayWithoutEndpoints { service: service.key.clone(), port });
+            }
+        }
+        None
     }
 
+    /// Counts against the path if none of the route's backend Services works. The profile also records whether they
+    /// have fewer ready pods than their annotation `min-ready` requires.
     fn check_backends(&mut self, objects: &ClusterObjects) {
         let fault = backend_fault(self.route, self.rule, objects);
-        let has_too_few = self.rule.backends.iter().any(|backend| objects.is_below_minimum(&backend.service));
-        let is_short = has_too_few && is_below_minimum(&[self], objects);
-        self.profile.add((fault.as_ref().map(|(grade, _)| *grade as u8), has_too_few, is_short));
+        let any_below_minimum = self.rule.backends.iter().any(|backend| objects.is_below_minimum(&backend.service));
+        let all_below_minimum = any_below_minimum && is_below_minimum(&[self], objects);
+        self.profile.add((fault.as_ref().map(|(grade, _)| *grade as u8), any_below_minimum, all_below_minimum));
         if let Some((grade, reason)) = fault {
             self.count_against(grade, reason);
         }
     }
 }
 
-/// Returns the fault of a port that none of the `paths` through one gateway serves, although another cluster does. Clients
-/// use such a port. A listener that still waits for its certificate in all clusters is harmless.
-pub(super) fn broken_port(paths: &[&Path<'_>], is_served_elsewhere: &dyn Fn(NonZeroU16) -> bool) -> Option<Reason> {
-    let mut broken = paths.iter().flat_map(|path| &path.broken_ports);
-    let is_needed = |port| is_served_elsewhere(port) && !paths.iter().any(|path| path.serves(port));
-    broken.find(|(port, _)| is_needed(*port)).map(|(_, reason)| reason.clone())
+/// Returns the port on which clients reach the listener that has `port`, one of the `listeners` of `gateway`.
+///
+/// Usually, this is `port` itself. But in Traefik's chart, the listeners have the ports of the container, 8000 and
+/// 8443, and the Service has 80 and 443. If the gateway's `services` lack `port`, the default port of the listener's
+/// protocol therefore replaces it, provided that they have this default port and no listener of the Gateway uses it.
+fn load_balancer_port(
+    port: NonZeroU16,
+    listeners: &[&GatewayListener],
+    gateway: &Gateway,
+    services: &[GatewayService<'_>],
+) -> NonZeroU16 {
+    let Some(listener) = listeners.iter().find(|listener| listener.port == port) else { return port };
+    if services.iter().any(|service| service.has_port(port)) {
+        return port;
+    }
+    let default_port = listener.protocol.default_port();
+    let is_exposed = services.iter().any(|service| service.has_port(default_port));
+    let is_taken = gateway.listeners.iter().any(|listener| listener.port == default_port);
+    if is_exposed && !is_taken { default_port } else { port }
 }
 
-/// Returns the rule of `route` that applies to `host`. All rules of a route of the Gateway API have the same backends.
+/// Returns the listener's fault for a port that none of the `paths` through one gateway serves, although another
+/// cluster serves it (`ports_elsewhere`). Clients then use that port. A port that is broken in all clusters is
+/// harmless, for example while its listener waits for the first certificate.
+pub(super) fn broken_port(paths: &[&Path<'_>], ports_elsewhere: &[NonZeroU16]) -> Option<Reason> {
+    for (port, reason) in paths.iter().flat_map(|path| &path.broken_ports) {
+        if ports_elsewhere.contains(port) && !paths.iter().any(|path| path.serves(*port)) {
+            return Some(reason.clone());
+        }
+    }
+    None
+}
+
+/// Returns the rule of `route` that lists `host`, or else its first rule. The first rule fits a name that comes from a
+/// listener, because all rules of a route of the Gateway API have the same backends.
 pub(super) fn rule_for<'a>(route: &'a Route, host: &HostName) -> &'a RouteRule {
-    let own = route.rules.iter().find(|rule| rule.hosts.contains(host));
-    own.or(route.rules.first()).expect("a route that claims a host name has a rule")
+    let listing = route.rules.iter().find(|rule| rule.hosts.contains(host));
+    listing.or(route.rules.first()).expect("a route that claims a host name has a rule")
 }
 
-/// Reports whether all working backends of the `paths` have fewer ready pods than their `min-ready` requires.
+/// Reports whether the Service of `backend` has a ready endpoint for its port, or has the type ExternalName, whose
+/// endpoints are unknown.
+pub(super) fn may_work(backend: &RouteBackend, objects: &ClusterObjects) -> bool {
+    matches!(objects.port_state(&backend.service, backend.port.as_ref()), PortState::Ready | PortState::Unknown)
+}
+
+/// Reports whether the `paths` have too few ready pods: one backend Service has fewer than its annotation `min-ready`
+/// requires, and no working backend has enough. A backend of another kind, whose pods are unknown, is assumed to have
+/// enough.
 pub(super) fn is_below_minimum(paths: &[&Path<'_>], objects: &ClusterObjects) -> bool {
-    let backends = || paths.iter().flat_map(|path| &path.rule.backends);
-    let has_enough = |RouteBackend { service, port }: &RouteBackend| {
-        !objects.is_below_minimum(service)
-            && matches!(objects.port_state(service, port.as_ref()), PortState::Ready | PortState::Unknown)
-    };
-    backends().any(|backend| objects.is_below_minimum(&backend.service))
-        && !backends().any(has_enough)
-        && paths.iter().all(|path| !path.rule.has_unknown_backend)
+    let mut backends = paths.iter().flat_map(|path| &path.rule.backends);
+    if !backends.clone().any(|backend| objects.is_below_minimum(&backend.service)) {
+        return false;
+    }
+    let has_enough = backends.any(|backend| !objects.is_below_minimum(&backend.service) && may_work(backend, objects));
+    let has_unknown_backend = paths.iter().any(|path| path.rule.has_unknown_backend);
+    !has_enough && !has_unknown_backend
 }
 
-/// Returns the evidence against the backends of a rule, with the grade that it leaves. One working backend is enough.
+/// Returns why no backend of a route's `rule` can answer requests, with the best grade that its path can then have.
+/// Returns `None` if one backend works or is unknown, or if the rule needs no backend, like a redirect.
 pub(super) fn backend_fault(route: &Route, rule: &RouteRule, objects: &ClusterObjects) -> Option<(Grade, Reason)> {
     if rule.is_switched_off {
         return Some((Grade::WithoutEndpoints, Reason::SwitchedOff { route: route.key.to_string() }));
@@ -363,7 +511,10 @@ pub(super) fn backend_fault(route: &Route, rule: &RouteRule, objects: &ClusterOb
     if rule.has_unknown_backend || rule.backends.is_empty() {
         return None;
     }
-    let mut of_port = None;
+
+    // A fault of a port is more exact than "no ready endpoint". A missing port comes first, because it leaves the
+    // better grade.
+    let mut port_fault = None;
     for RouteBackend { service, port } in &rule.backends {
         match (objects.port_state(service, port.as_ref()), port.clone()) {
             (PortState::Ready | PortState::Unknown, _) => return None,
@@ -371,19 +522,21 @@ pub(super) fn backend_fault(route: &Route, rule: &RouteRule, objects: &ClusterOb
             (PortState::MissingPort, Some(port)) => {
                 let route = route.key.to_string();
                 let service = service.clone();
-                of_port = Some((Grade::Doubtful, Reason::MissingPort { route, service, port }));
+                port_fault = Some((Grade::Doubtful, Reason::MissingPort { route, service, port }));
             }
-            (PortState::UnreadyPort, Some(port)) if of_port.is_none() => {
+            (PortState::UnreadyPort, Some(port)) if port_fault.is_none() => {
                 let route = route.key.to_string();
                 let service = service.clone();
-                of_port = Some((Grade::WithoutEndpoints, Reason::UnreadyPort { route, service, port }));
+                port_fault = Some((Grade::WithoutEndpoints, Reason::UnreadyPort { route, service, port }));
             }
             (PortState::MissingPort | PortState::UnreadyPort | PortState::Unready | PortState::MissingService, _) => {}
         }
     }
-    of_port.or_else(|| {
-        let mut services: Vec<ServiceKey> = rule.backends.iter().map(|backend| backend.service.clone()).collect();
-        services.dedup();
-        Some((Grade::WithoutEndpoints, Reason::NoReadyEndpoint { route: route.key.to_string(), services }))
-    })
+    if port_fault.is_some() {
+        return port_fault;
+    }
+
+    let mut services: Vec<ServiceKey> = rule.backends.iter().map(|backend| backend.service.clone()).collect();
+    services.dedup();
+    Some((Grade::WithoutEndpoints, Reason::NoReadyEndpoint { route: route.key.to_string(), services }))
 }
