@@ -46,7 +46,7 @@ pub use self::metrics::write_metrics;
 pub use self::notes::{Notes, note_sentence};
 pub use self::overrides::backend_shedding;
 use self::overrides::{Overrides, service_shedding};
-use self::unsynced::UnsyncedSources;
+use self::unsynced::{UnsyncedSources, is_synced};
 use crate::directives::{DirectiveChanges, DirectiveEffect, DirectiveTracker};
 use crate::dns::zonefile::ZoneData;
 use crate::health::{AddressState, HealthEffects, HealthMonitor, SavedHealth, SavedWait, WaitEffects, WaitTracker};
@@ -58,7 +58,8 @@ use crate::latency::LatencyTracker;
 use crate::load::{LoadSubject, LoadTracker};
 use crate::model::health::{Ballot, ProbedAddress};
 use crate::model::{
-    Category, ClusterBackend, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, ServiceKey, count_of,
+    Category, ClusterBackend, ClusterId, FederatedKey, FederatedService, Health, Label, Moment, Reason, ServiceKey,
+    count_of,
 };
 use crate::pacing::{dedup_paced, paced, sort_paced, sorted_unique_paced, yield_if_due};
 use crate::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
@@ -127,7 +128,9 @@ impl Control {
             actions: Vec::new(),
         };
         // A cluster that exports nothing and only votes is synced from the start.
-        config.clusters_with_ids().for_each(|(id, _)| control.publish_sync_state(id));
+        for (id, _) in config.clusters_with_ids() {
+            control.publish_sync_state(id);
+        }
         // Clusters with `addresses` serve some names without any object.
         control.queue_services(control.index.keys(), None);
         control
@@ -145,7 +148,9 @@ impl Control {
             }
             Event::Restored(cluster, snapshot) => self.restore(cluster, snapshot),
             Event::ProbeResults(updates) => self.update_health(|health| {
-                updates.iter().for_each(|update| health.apply_probe_update(update, now));
+                for update in &updates {
+                    health.apply_probe_update(update, now);
+                }
             }),
             Event::ProbeTimes(times) => self.apply_probe_times(times),
             Event::BalancerNameResolved(lookup, result) => {
@@ -170,7 +175,9 @@ impl Control {
         self.apply_health_effects();
         self.apply_wait_effects();
         self.record_failovers();
-        self.actions.extend(self.publisher.take_changes().map(Action::Publish));
+        if let Some(changes) = self.publisher.take_changes() {
+            self.actions.push(Action::Publish(changes));
+        }
         std::mem::take(&mut self.actions)
     }
 
@@ -198,6 +205,7 @@ impl Control {
         deadlines.into_iter().flatten().min()
     }
 
+    /// Handles the deadlines of health checks, waits, lookups, first syncs and repeated lists.
     fn start_due_work(&mut self) {
         // Ballots must also be sent and expire while constant updates leave the driver no time for timeouts.
         let now = self.now;
@@ -208,6 +216,7 @@ impl Control {
         self.request_relists();
     }
 
+    /// Calls `update` with the health monitor, unless health checks are off.
     fn update_health(&mut self, update: impl FnOnce(&mut HealthMonitor)) {
         if let Some(health) = &mut self.overrides.health {
             update(health);
@@ -223,28 +232,55 @@ impl Control {
         if has_other_ballots && waits.is_enabled() {
             waits.set_ballots(health.waits_of_others(), self.now);
         }
-        let ballot = ballot.map(|ballot| {
-            let digest =
-                |(id, own): (_, &ClusterConfig)| Some((own.name.clone(), self.overrides.directives.digest(id)?));
-            let digests = self.publisher.config().clusters_with_ids().filter_map(digest);
-            let directives = self.compilation.pending_work().is_none().then(|| digests.collect());
-            Ballot { waits: waits.for_ballot(self.now).map(Into::into), directives, ..ballot }
-        });
-        self.actions.extend(commands.into_iter().map(Action::Probe).chain(ballot.map(Action::WriteBallot)));
-        let unsaved = unsaved_clusters.iter().filter_map(|name| self.publisher.config().find_cluster(name));
-        self.actions.extend(unsaved.map(|(id, _)| Action::SaveSnapshot(id)));
-        let change =
-            |cluster, service, text| Action::Notify(Change { kind: ChangeKind::Health, cluster, service, text });
+
+        self.actions.extend(commands.into_iter().map(Action::Probe));
+        if let Some(ballot) = ballot {
+            let ballot = self.complete_ballot(ballot);
+            self.actions.push(Action::WriteBallot(ballot));
+        }
+        self.save_snapshots(&unsaved_clusters);
+        self.notify_of_verdicts(verdicts);
+        self.queue_services(services.into_iter().collect(), None);
+    }
+
+    /// Adds the waits for `returnAfter` and the digests of the applied directives to a ballot of the health monitor.
+    fn complete_ballot(&self, mut ballot: Ballot) -> Ballot {
+        ballot.waits = self.overrides.waits.for_ballot(self.now).map(Into::into);
+        // A digest confirms that the answers follow the directives, so the table must be up to date.
+        ballot.directives = if self.pending_work().is_some() {
+            None
+        } else {
+            let digests = self.config().clusters_with_ids().filter_map(|(id, cluster)| {
+                let digest = self.overrides.directives.digest(id)?;
+                Some((cluster.name.clone(), digest))
+            });
+            Some(digests.collect())
+        };
+        ballot
+    }
+
+    /// Requests new snapshots of the clusters with these names.
+    fn save_snapshots<'a>(&mut self, clusters: impl IntoIterator<Item = &'a Label>) {
+        for name in clusters {
+            if let Some((id, _)) = self.publisher.config().find_cluster(name) {
+                self.actions.push(Action::SaveSnapshot(id));
+            }
+        }
+    }
+
+    /// Adds the addresses with new health verdicts to the list of recent changes.
+    fn notify_of_verdicts(&mut self, verdicts: Vec<(ProbedAddress, Health)>) {
+        let kind = ChangeKind::Health;
         let more = verdicts.len().saturating_sub(MAX_NAMED_ADDRESSES);
         for (address, health) in verdicts.into_iter().take(MAX_NAMED_ADDRESSES) {
             let text = format!("{} is {}", address.host_port(), health.label());
-            self.actions.push(change(Some(address.cluster), address.service, text));
+            let change = Change { kind, cluster: Some(address.cluster), service: address.service, text };
+            self.actions.push(Action::Notify(change));
         }
         if more > 0 {
             let text = format!("the health of {} has also changed", count_of(more, "more address"));
-            self.actions.push(change(None, None, text));
+            self.actions.push(Action::Notify(Change { kind, cluster: None, service: None, text }));
         }
-        self.queue_services(services.into_iter().collect(), None);
     }
 
     /// Turns the work that the waits for `returnAfter` have left into ballots, snapshots and rebuilds of table entries.
@@ -253,9 +289,10 @@ impl Control {
         if !clusters.is_empty() {
             self.update_health(HealthMonitor::hurry_ballot);
         }
-        let unsaved = clusters.iter().filter_map(|name| self.publisher.config().find_cluster(name));
-        self.actions.extend(unsaved.map(|(id, _)| Action::SaveSnapshot(id)));
-        let names = names.into_iter().collect::<Option<Vec<_>>>().unwrap_or_else(|| self.index.keys());
+        self.save_snapshots(&clusters);
+        // One `None` among the names stands for all names.
+        let names: Option<Vec<FederatedKey>> = names.into_iter().collect();
+        let names = names.unwrap_or_else(|| self.index.keys());
         self.queue_services(names, None);
     }
 
@@ -317,15 +354,19 @@ impl Control {
     /// Ends the grace periods that have expired. During them, services keep their last readiness or addresses.
     fn tick_index(&mut self) {
         let changes = self.index.tick(self.now);
-        self.config().clone().clusters_with_ids().for_each(|(cluster, _)| self.check_held_readiness(cluster));
+        let config = self.config().clone();
+        for (cluster, _) in config.clusters_with_ids() {
+            self.check_held_readiness(cluster);
+        }
         self.queue_changes(changes);
     }
 
+    /// Schedules a rebuild of the table entries that `changes` affects, and warns of an exceeded limit.
     fn queue_changes(&mut self, changes: IndexChanges) {
         if changes.gateways {
             self.queue_all_sets();
         }
-        self.queue_services(self.overrides.target_users.of(&changes), None);
+        self.queue_services(self.overrides.target_users.affected_by(&changes), None);
         self.queue_services(changes.services, changes.synced);
         if let Some((cluster, exceeded)) = changes.limit_exceeded {
             self.warn_of_limit(cluster, exceeded);
@@ -344,7 +385,7 @@ impl Control {
             return changes.merge_readiness();
         }
         if !changes.readiness.is_empty() {
-            self.queue_services(self.overrides.target_users.of(&changes), None);
+            self.queue_services(self.overrides.target_users.affected_by(&changes), None);
         }
         for (key, ready) in changes.readiness.drain(..) {
             self.publisher.set_ready(&key.into(), cluster, ready);
@@ -375,6 +416,7 @@ impl Control {
         let is_long = subjects.len() > SERVICES_PER_TURN;
         let mut services = Vec::new();
         for subject in subjects {
+            // The load of a Service also applies to the host names that route to it.
             if let LoadSubject::Service(cluster, FederatedKey::Service(key)) = &subject {
                 services.extend(index.hosts_of_service(*cluster, key).map(FederatedKey::Host));
             }
@@ -408,30 +450,21 @@ impl Control {
         if !self.index.is_synced(cluster) {
             return;
         }
-        let key = |key: &ObjectKey| {
-            Some(
-                ServiceKey { namespace: Label::parse(&key.namespace).ok()?, name: Label::parse(&key.name).ok()? }
-                    .into(),
-            )
-        };
         match update {
             Update::Apply(Object::Service(service)) => {
                 self.notify(ChangeKind::Service, cluster, Some(&service.key.clone().into()), "was added or changed");
             }
             Update::Delete(ObjectKind::Service, object) => {
-                self.notify(ChangeKind::Service, cluster, key(object).as_ref(), "was deleted");
+                let key = object.to_service_key().map(FederatedKey::Service);
+                self.notify(ChangeKind::Service, cluster, key.as_ref(), "was deleted");
             }
             Update::Apply(object) if object.kind().spec().requirement == Requirement::Hosts => {
                 // Controllers often write parts of the status that Signpost does not use.
                 let kind = object.kind();
                 let key = object.key();
                 if self.index.host_object(cluster, kind, &key).as_ref() != Some(object) {
-                    self.notify(
-                        ChangeKind::Service,
-                        cluster,
-                        None,
-                        format!("{} {key} was added or changed", kind.name()),
-                    );
+                    let text = format!("{} {key} was added or changed", kind.name());
+                    self.notify(ChangeKind::Service, cluster, None, text);
                 }
             }
             Update::Delete(kind, key) if self.index.host_object(cluster, *kind, key).is_some() => {
@@ -445,10 +478,11 @@ impl Control {
     fn warn_of_limit(&mut self, cluster: ClusterId, exceeded: LimitExceeded) {
         self.actions.push(Action::CountExceededLimit(cluster));
         for exceeded in self.index.exceeded_limits(cluster).chain([exceeded]) {
-            // The number of warnings is bounded: after so many, the operator knows.
-            if self.limit_warnings.len() >= MAX_LIMIT_WARNINGS
-                || !self.limit_warnings.insert((cluster, exceeded.clone()))
-            {
+            if self.limit_warnings.len() >= MAX_LIMIT_WARNINGS {
+                break;
+            }
+            let is_new = self.limit_warnings.insert((cluster, exceeded.clone()));
+            if !is_new {
                 continue;
             }
             let config = self.publisher.config();
@@ -480,11 +514,15 @@ impl Control {
 
 /// Measurement of round-trip times, and its effect on the order of the clusters.
 impl Control {
+    /// Passes the connection times of probes to the latency tracker. Addresses that several clusters share are skipped.
     fn apply_probe_times(&mut self, times: Vec<(IpAddr, Duration)>) {
-        let (Some(health), config) = (&self.overrides.health, self.publisher.config()) else { return };
-        let cluster = |address| Some(config.find_cluster(health.only_cluster_at(address)?)?.0);
-        self.latency
-            .apply_probes(times.into_iter().filter_map(|(address, time)| Some((cluster(address)?, time))), self.now);
+        let Some(health) = &self.overrides.health else { return };
+        let config = self.publisher.config();
+        let cluster_times = times.into_iter().filter_map(|(address, time)| {
+            let (cluster, _) = config.find_cluster(health.only_cluster_at(address)?)?;
+            Some((cluster, time))
+        });
+        self.latency.apply_probes(cluster_times, self.now);
     }
 
     fn tick_latency(&mut self) {
@@ -493,13 +531,16 @@ impl Control {
         }
         if let Some(times) = self.latency.take_cluster_times() {
             let old = self.publisher.geo_map_publisher().order_clusters(self.publisher.config(), times);
-            self.actions.extend(old.map(Action::Release));
+            if let Some(old) = old {
+                self.actions.push(Action::Release(old));
+            }
         }
     }
 }
 
 /// Applies all measured times to a table that answers no queries yet.
 fn apply_latency(latency: &LatencyTracker, table: &Publisher) {
+    // The table has no readers, so the replaced order can be freed at once.
     drop(table.geo_map_publisher().order_clusters(table.config(), latency.between_clusters()));
 }
 
@@ -534,8 +575,10 @@ impl Control {
             }
             match subject {
                 LoadSubject::Service(cluster, key) => {
-                    let hosts = key.as_service().into_iter().flat_map(|key| self.index.hosts_of_service(cluster, key));
-                    changed_services.extend(hosts.map(FederatedKey::Host));
+                    // A directive for a Service also applies to the host names that route to it.
+                    if let Some(service) = key.as_service() {
+                        changed_services.extend(self.index.hosts_of_service(cluster, service).map(FederatedKey::Host));
+                    }
                     changed_services.insert(key);
                 }
                 LoadSubject::Cluster(cluster) => {
@@ -577,22 +620,26 @@ impl Control {
         }
     }
 
+    /// Loads a cluster's snapshot, and writes its services to the table. The cluster then counts as synced.
     fn restore(&mut self, cluster: ClusterId, snapshot: RestoredCluster) {
         let RestoredCluster { written, hostnames, objects, overdue, health, waits } = snapshot;
         self.restore_health(cluster, health);
         let name = self.cluster_name(cluster).clone();
         let clock = self.clock();
         self.overrides.waits.restore(&name, waits, self.now, clock);
+        // A cluster with fixed addresses has no objects.
         if self.config().cluster(cluster).source.has_addresses() {
             return;
         }
+
         let mut kinds = self.config().cluster(cluster).kinds();
         kinds.retain(|kind| is_in_snapshots(*kind));
         let (directives, objects) = objects.into_iter().partition(|object| object.kind() == ObjectKind::Directive);
         // Directives are only used if the source will update them.
         let directives = if kinds.contains(&ObjectKind::Directive) { directives } else { Vec::new() };
         let state = &mut self.clusters[cluster.index()];
-        (state.restored_kinds, state.snapshot_written) = (kinds, written);
+        state.restored_kinds = kinds;
+        state.snapshot_written = written;
         self.publisher.set_from_snapshot(cluster, true);
         self.apply_directive(
             cluster,
@@ -602,6 +649,7 @@ impl Control {
             self.queue_changes(IndexChanges { synced: None, ..changes });
         }
         self.compile_all();
+
         // Only compiled services have registered their hostnames.
         let services = self.overrides.hostnames.restore(hostnames);
         self.queue_services(services, None);
@@ -614,10 +662,10 @@ impl Control {
 
     /// Records that all objects of a kind were listed. Once this holds for all kinds, no data from the snapshot is left.
     fn set_listed(&mut self, cluster: ClusterId, kind: ObjectKind) {
-        self.clusters[cluster.index()].has_listed_directives |= kind == ObjectKind::Directive;
-        let restored = &mut self.clusters[cluster.index()].restored_kinds;
-        let is_last = *restored == [kind];
-        restored.retain(|other| *other != kind);
+        let state = &mut self.clusters[cluster.index()];
+        state.has_listed_directives |= kind == ObjectKind::Directive;
+        let is_last = state.restored_kinds == [kind];
+        state.restored_kinds.retain(|restored| *restored != kind);
         if is_last {
             self.publisher.set_from_snapshot(cluster, false);
             info!(cluster = %self.cluster_name(cluster), "all objects listed, data from the snapshot no longer used");
@@ -630,9 +678,11 @@ impl Control {
         let is_unresponsive = self.now >= last_contact.unwrap_or_default() + UNRESPONSIVE_AFTER
             && self.index.is_synced(cluster)
             && self.config().cluster(cluster).is_watched();
-        if std::mem::replace(&mut self.clusters[cluster.index()].is_unresponsive, is_unresponsive) == is_unresponsive {
+        let state = &mut self.clusters[cluster.index()];
+        if state.is_unresponsive == is_unresponsive {
             return;
         }
+        state.is_unresponsive = is_unresponsive;
         self.publisher.set_unresponsive(cluster, is_unresponsive);
         let name = self.cluster_name(cluster);
         let change = if is_unresponsive {
@@ -645,6 +695,8 @@ impl Control {
         self.notify(ChangeKind::Cluster, cluster, None, change);
     }
 
+    /// Returns the number of a cluster's unready services that count as ready, according to the index or the cluster's
+    /// peer.
     fn held_readiness(&self, cluster: ClusterId) -> usize {
         self.index.held_readiness(cluster).max(self.cluster(cluster).held_by_peer)
     }
@@ -653,10 +705,13 @@ impl Control {
     fn check_held_readiness(&mut self, cluster: ClusterId) {
         let held = self.held_readiness(cluster);
         let is_unready = held > 0;
-        if std::mem::replace(&mut self.clusters[cluster.index()].is_mass_unready, is_unready) == is_unready {
+        let state = &mut self.clusters[cluster.index()];
+        if state.is_mass_unready == is_unready {
             return;
         }
+        state.is_mass_unready = is_unready;
         self.publisher.set_mass_unready(cluster, is_unready);
+        // With `returnAfter`, this state counts as a failure of each name. Only their compilation records that.
         if self.overrides.waits.is_enabled() {
             self.queue_services(self.index.keys(), None);
         }
@@ -685,11 +740,15 @@ impl Control {
 
     /// Asks clusters to list their objects again, if that is due. The list confirms or cancels postponed mass deletions.
     fn request_relists(&mut self) {
-        let all = self.index.held_deletions();
+        let held_deletions = self.index.held_deletions();
+        // Mass deletions that were confirmed or cancelled need no further list.
         for (id, state) in (0..).map(ClusterId).zip(&mut self.clusters) {
-            state.last_relists.retain(|kind, _| all.iter().any(|held| (held.cluster, held.kind) == (id, *kind)));
+            state
+                .last_relists
+                .retain(|kind, _| held_deletions.iter().any(|held| held.cluster == id && held.kind == *kind));
         }
-        for held in all {
+        for held in held_deletions {
+            // A mass deletion without an entry is new, and is reported once.
             if let Entry::Vacant(new) = self.clusters[held.cluster.index()].last_relists.entry(held.kind) {
                 new.insert(self.now);
                 let text = format!(
@@ -724,6 +783,7 @@ impl Control {
 
     /// Schedules a rebuild of the services' table entries. After that, the cluster `synced` is marked as synced.
     fn queue_services(&mut self, mut services: Vec<FederatedKey>, synced: Option<ClusterId>) {
+        // Candidate sets have a queue of their own.
         self.compilation.sets.extend(services.extract_if(.., |key| key.set_number().is_some()));
         if services.len() > SERVICES_PER_TURN {
             self.publisher.reserve(services.len());
@@ -759,12 +819,15 @@ impl Control {
         if !self.compilation.batch.is_empty() || !self.compilation.sets.is_empty() {
             return;
         }
+
         let services = self.compilation.backlog.next_services(SERVICES_PER_TURN).to_vec();
         self.compile(&services);
         let mut synced = std::mem::take(&mut self.compilation.synced_by_batch);
         synced.extend(self.compilation.backlog.finished());
         if !synced.is_empty() {
-            synced.into_iter().for_each(|cluster| self.finish_sync(cluster));
+            for cluster in synced {
+                self.finish_sync(cluster);
+            }
             self.actions.push(Action::ReportSynced);
             self.forget_hostnames();
         }
@@ -778,15 +841,16 @@ impl Control {
         }
     }
 
-    /// Updates the answers for all names of a candidate set by compiling one of them. The others follow only if their own
-    /// state needs it.
+    /// Updates the answers for all names of a candidate set by compiling one of them. The other names are queued only
+    /// if the state that each name stores for itself has changed, or if the compiled name has left the set.
     fn compile_set(&mut self, set: &FederatedKey) {
         let Some(member) = self.publisher.members(set).next() else { return };
         self.compile(std::slice::from_ref(&member));
-        let has_left = self.publisher.set_of(&member).is_none_or(|own| own.key != *set);
+        let has_left = self.publisher.set_of(&member).is_none_or(|current| current.key != *set);
+        let is_outdated = self.overrides.outdated_sets.remove(set);
         // `signpost publish` writes one object for each name.
-        if self.overrides.outdated_sets.remove(set) || has_left || self.config().is_publishing {
-            let others = paced(self.publisher.members(set)).filter(|other| *other != member);
+        if is_outdated || has_left || self.config().is_publishing {
+            let others = paced(self.publisher.members(set)).filter(|name| *name != member);
             self.queue_services(sorted_unique_paced(others.collect()), None);
         }
     }
@@ -795,13 +859,14 @@ impl Control {
     fn compile(&mut self, services: &[FederatedKey]) {
         self.index.services(services, |key, service| {
             let notes = self.overrides.publish(&mut self.publisher, &self.index, key, service, self.now);
-            let new = self.compilation.notes.set(key, notes);
+            let new_notes = self.compilation.notes.set(key, notes);
             if let Some(service) = service {
-                self.compilation.note_log.write(self.publisher.config(), service, &new, self.now);
+                self.compilation.note_log.write(self.publisher.config(), service, &new_notes, self.now);
             }
             yield_if_due();
         });
-        // A long list can compile a host name before its Service.
+        // Compiling a Service records its load annotation. Its host names may have been compiled before, so they follow
+        // again.
         for (cluster, service) in self.overrides.changed_annotations.drain(..) {
             self.compilation.batch.extend(self.index.hosts_of_service(cluster, &service).map(FederatedKey::Host));
         }
@@ -837,10 +902,17 @@ impl Control {
         let services: Vec<FederatedKey> =
             self.overrides.hostnames.services().filter(|key| self.publisher.set(key).is_none()).cloned().collect();
         let mut gone = Vec::new();
-        self.index.services(&services, |key, service| gone.extend(service.is_none().then_some(key)));
-        gone.into_iter().for_each(|key| self.overrides.hostnames.set_hostnames(key, &[], Moment::default()));
+        self.index.services(&services, |key, service| {
+            if service.is_none() {
+                gone.push(key);
+            }
+        });
+        for key in gone {
+            self.overrides.hostnames.set_hostnames(key, &[], Moment::default());
+        }
     }
 
+    /// Marks a cluster as synced after its services were compiled, and reports that.
     fn finish_sync(&mut self, cluster: ClusterId) {
         self.publish_sync_state(cluster);
         let (services, slices) = self.index.counts(cluster);
@@ -867,20 +939,20 @@ impl Control {
 
         let old = self.config().clone();
         let now = self.now;
-        let was_synced = |name: &Label| old.find_cluster(name).is_some_and(|(id, _)| self.index.is_synced(id));
-        self.unsynced.reconfigure(&config, was_synced, now);
+        self.unsynced.reconfigure(&config, |name| is_synced(&old, &self.index, name), now);
         let mut index = new_index(&config).with_hash_seed(self.environment.hash_seed);
         self.clusters = config.clusters_with_ids().map(|(id, _)| self.move_cluster(&config, id, &mut index)).collect();
         self.index = index;
         self.overrides.reconfigure(&old, &config, &self.environment.instance, now);
         self.latency.reconfigure(config.clone());
         // The ballots would otherwise repeat the last times forever.
-        if (&old.location.latency, old.own_cluster) != (&config.location.latency, config.own_cluster) {
+        if old.location.latency != config.location.latency || old.own_cluster != config.own_cluster {
             self.update_health(|health| health.set_latency(Default::default()));
         }
         if old.health.is_some() && config.health.is_none() {
             self.actions.push(Action::StopProber);
         }
+
         self.replace_table(config, &zones, geo_map);
         self.update_health(|health| health.remove_unused(now));
         self.apply_health_effects();
@@ -920,7 +992,9 @@ impl Control {
         }
         state.is_late_registration &= cluster.is_registered();
         state.is_synced = index.is_synced(id);
-        state.held_by_peer = cluster.source.peer().map_or(0, |_| state.held_by_peer);
+        if cluster.source.peer().is_none() {
+            state.held_by_peer = 0;
+        }
         state.is_mass_unready = index.held_readiness(id) > 0 || state.held_by_peer > 0;
         let kinds = cluster.kinds();
         state.restored_kinds.retain(|kind| state.is_synced && kinds.contains(kind));
@@ -930,27 +1004,31 @@ impl Control {
     /// Compiles all services into a new table. Queries use the old one until the new one is complete.
     fn replace_table(&mut self, config: Arc<Config>, zones: &[ZoneData], geo_map: GeoMap) {
         let services = self.index.all_services();
-        let logged = std::mem::take(&mut self.compilation.notes);
-        let fill = |table: &mut Publisher| {
-            table.set_geo_map(geo_map);
-            apply_latency(&self.latency, table);
-            self.unsynced.apply_to(table);
-            table.reserve(services.count());
-            for (cluster, state) in (0..).map(ClusterId).zip(&self.clusters) {
-                state.apply_to(cluster, table);
-                self.overrides.publish_cluster(table, cluster);
-            }
-            services.for_each(|service| {
-                let notes = self.overrides.publish(table, &self.index, &service.key, Some(service), self.now);
-                if !notes.is_empty() && logged.get(&service.key) != notes {
-                    self.compilation.note_log.write(table.config(), service, &notes, self.now);
+        let old_notes = std::mem::take(&mut self.compilation.notes);
+        let retired = self.publisher.replace(
+            config,
+            zones,
+            |table| {
+                table.set_geo_map(geo_map);
+                apply_latency(&self.latency, table);
+                self.unsynced.apply_to(table);
+                table.reserve(services.count());
+                for (cluster, state) in (0..).map(ClusterId).zip(&self.clusters) {
+                    state.apply_to(cluster, table);
+                    self.overrides.publish_cluster(table, cluster);
                 }
-                self.compilation.notes.set(&service.key, notes);
-            });
-        };
-        let is_synced =
-            |id: ClusterId| self.clusters[id.index()].is_synced || self.clusters[id.index()].is_late_registration;
-        self.actions.push(Action::Release(self.publisher.replace(config, zones, fill, is_synced)));
+                services.for_each(|service| {
+                    let notes = self.overrides.publish(table, &self.index, &service.key, Some(service), self.now);
+                    // Unchanged notes were already logged with the old configuration.
+                    if !notes.is_empty() && old_notes.get(&service.key) != notes {
+                        self.compilation.note_log.write(table.config(), service, &notes, self.now);
+                    }
+                    self.compilation.notes.set(&service.key, notes);
+                });
+            },
+            |id| !self.clusters[id.index()].is_awaited(),
+        );
+        self.actions.push(Action::Release(retired));
     }
 }
 
@@ -1030,7 +1108,8 @@ impl Control {
     /// shared TCP probe.
     pub fn probed_addresses(&self, name: &FederatedKey) -> Vec<(&ProbedAddress, &AddressState)> {
         let Some(health) = self.health() else { return Vec::new() };
-        let keys = self.publisher.set_of(name).map(|set| &set.key).into_iter().chain([name]);
+        let set_key = self.publisher.set_of(name).map(|set| &set.key);
+        let keys = set_key.into_iter().chain([name]);
         let mut addresses: Vec<_> = keys.flat_map(|key| health.addresses_of(key)).collect();
         addresses.sort_by_key(|(address, _)| *address);
         addresses
@@ -1064,23 +1143,32 @@ impl Control {
         if !services.is_empty() {
             reasons.push(Reason::TooManyEndpoints { limit: limits.endpoints_per_service, services });
         }
-        let if_any = |count: usize, reason: fn(usize) -> Reason| (count > 0).then(|| reason(count));
-        reasons.extend(if_any(
-            self.hostnames().omitted_count(self.cluster_name(cluster)),
-            Reason::TooManyLoadBalancerNames,
-        ));
-        let held = self.index.held_deletions().into_iter().filter(|held| held.cluster == cluster);
-        reasons.extend(held.map(|held| Reason::HeldDeletions { count: held.count, kinds: held.kind.plural() }));
-        reasons.extend(if_any(self.held_readiness(cluster), Reason::MassUnready));
+
+        let omitted_hostnames = self.hostnames().omitted_count(self.cluster_name(cluster));
+        if omitted_hostnames > 0 {
+            reasons.push(Reason::TooManyLoadBalancerNames(omitted_hostnames));
+        }
+        for held in self.index.held_deletions().into_iter().filter(|held| held.cluster == cluster) {
+            reasons.push(Reason::HeldDeletions { count: held.count, kinds: held.kind.plural() });
+        }
+        let held_readiness = self.held_readiness(cluster);
+        if held_readiness > 0 {
+            reasons.push(Reason::MassUnready(held_readiness));
+        }
         reasons
     }
 
     /// Reports whether a Service is watched only because routes may point to it. Its endpoints then appear in no answer.
     fn is_only_backend(&self, cluster: ClusterId, key: &ServiceKey) -> bool {
-        let service = || self.index.service_objects(cluster, key).and_then(|objects| objects.service);
-        self.config().cluster(cluster).hosts
-            && !self.index.service(&key.clone().into()).is_some_and(|service| service.is_exported())
-            && service().is_none_or(|service| service.route.is_none())
+        if !self.config().cluster(cluster).hosts {
+            return false;
+        }
+        if self.index.service(&key.clone().into()).is_some_and(|service| service.is_exported()) {
+            return false;
+        }
+        // A Service whose annotations claim a host name has answers of its own.
+        let service = self.index.service_objects(cluster, key).and_then(|objects| objects.service);
+        service.is_none_or(|service| service.route.is_none())
     }
 
     pub fn publisher(&self) -> &Publisher {
@@ -1128,7 +1216,7 @@ fn index_policy(cluster: &ClusterConfig) -> ClusterPolicy {
 #[cfg(any(test, feature = "test-support"))]
 impl Control {
     /// Sets the health of an address. It applies to the candidate sets, and to other entries that are built from now on.
-    pub fn assume_health(&mut self, address: std::net::IpAddr, health: crate::model::Health) {
+    pub fn assume_health(&mut self, address: IpAddr, health: Health) {
         self.overrides.assumed_health.insert(address, health);
         self.queue_all_sets();
     }

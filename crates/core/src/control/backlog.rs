@@ -40,6 +40,7 @@ impl Backlog {
     /// counts as synced once this rebuild is complete.
     pub fn add(&mut self, mut services: Vec<FederatedKey>, synced: Option<ClusterId>) {
         for list in &self.lists {
+            // Both lists are sorted, so one pass removes the services that are still pending in the earlier list.
             let mut rest = list.rest();
             services.retain(|key| {
                 let before = rest.iter().take_while(|pending| *pending < key).count();

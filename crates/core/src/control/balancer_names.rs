@@ -88,6 +88,10 @@ impl BalancerNameState {
         self.families.iter().any(|family| family.failures > 0)
     }
 
+    fn has_addresses(&self) -> bool {
+        self.resolved().next().is_some()
+    }
+
     /// Returns the hostname's resolved IPv4 addresses and IPv6 addresses as one item each, omitting an empty family.
     fn resolved(&self) -> impl Iterator<Item = &ResolvedAddresses> {
         self.families.iter().map(|family| &family.resolved).filter(|resolved| !resolved.addresses.is_empty())
@@ -130,7 +134,9 @@ impl BalancerNameTracker {
             if let Some(at) = before {
                 cluster.due.remove(&(at, hostname.clone()));
             }
-            cluster.due.extend(due.map(|at| (at, hostname.clone())));
+            if let Some(at) = due {
+                cluster.due.insert((at, hostname.clone()));
+            }
         }
     }
 
@@ -160,7 +166,7 @@ impl BalancerNameTracker {
     /// before the first result.
     pub fn without_addresses(&self, key: &FederatedKey) -> impl Iterator<Item = (&str, bool)> {
         self.services.get(key).into_iter().flatten().filter_map(|(_, hostname)| {
-            let state = self.hostnames.get(hostname).filter(|state| state.resolved().next().is_none())?;
+            let state = self.hostnames.get(hostname).filter(|state| !state.has_addresses())?;
             Some((&**hostname, state.is_unresolved()))
         })
     }
@@ -168,26 +174,32 @@ impl BalancerNameTracker {
     /// Returns the hostname of the backend that resolves to `address`.
     pub fn hostname_of(&self, backend: &ClusterBackend, address: IpAddr) -> Option<Arc<str>> {
         let cluster = &self.cluster_names[backend.cluster.index()];
-        let resolves_to_address = |hostname: &&Arc<str>| {
-            self.resolved(cluster, hostname).any(|resolved| resolved.addresses.binary_search(&address).is_ok())
-        };
-        backend.hostnames.iter().find(resolves_to_address).cloned()
+        for hostname in &backend.hostnames {
+            if self.resolved(cluster, hostname).any(|resolved| resolved.addresses.binary_search(&address).is_ok()) {
+                return Some(hostname.clone());
+            }
+        }
+        None
     }
 
     /// Returns the addresses of a cluster's hostnames, for its snapshot.
     pub fn resolved_in(&self, cluster: &Label) -> ResolvedHostnames {
-        let addresses = |state: &BalancerNameState| state.families.each_ref().map(|family| family.resolved.clone());
-        let of_cluster = self.hostnames.iter().filter(|(_, state)| state.clusters.contains(cluster));
-        of_cluster.map(|(hostname, state)| (hostname.to_string(), addresses(state))).collect()
+        let mut saved = ResolvedHostnames::new();
+        for (hostname, state) in self.hostnames.iter().filter(|(_, state)| state.clusters.contains(cluster)) {
+            saved.insert(hostname.to_string(), state.families.each_ref().map(|family| family.resolved.clone()));
+        }
+        saved
     }
 
     /// Uses the addresses from a snapshot for the hostnames that have none yet. Returns the services that change.
     pub fn restore(&mut self, saved: ResolvedHostnames) -> Vec<FederatedKey> {
         let mut services = BTreeSet::new();
         for (hostname, resolved) in saved {
-            let state = self.hostnames.get_mut(hostname.as_str()).filter(|state| state.resolved().next().is_none());
+            let state = self.hostnames.get_mut(hostname.as_str()).filter(|state| !state.has_addresses());
             let Some(state) = state else { continue };
-            state.families.iter_mut().zip(resolved).for_each(|(family, resolved)| family.resolved = resolved);
+            for (family, resolved) in state.families.iter_mut().zip(resolved) {
+                family.resolved = resolved;
+            }
             let clusters = state.clusters.iter().filter_map(|name| self.clusters.get(name));
             services.extend(clusters.flat_map(|cluster| cluster.services(&hostname)).cloned());
         }
@@ -203,19 +215,22 @@ impl BalancerNameTracker {
     pub fn set_hostnames(&mut self, key: &FederatedKey, backends: &[ClusterBackend], now: Moment) {
         // Answers do not contain backends that are not exported.
         let exported = backends.iter().filter(|backend| backend.exported || backend.export_created_at.is_some());
-        let with_cluster = |backend: &ClusterBackend| {
-            let cluster = self.cluster_names[backend.cluster.index()].clone();
-            backend.hostnames.iter().map(move |hostname| (cluster.clone(), hostname.clone())).collect::<Vec<_>>()
-        };
-        let mut needed: Vec<(Label, Arc<str>)> = exported.flat_map(with_cluster).collect();
+        let mut needed: Vec<(Label, Arc<str>)> = Vec::new();
+        for backend in exported {
+            for hostname in &backend.hostnames {
+                needed.push((self.cluster_names[backend.cluster.index()].clone(), hostname.clone()));
+            }
+        }
         if needed.is_empty() && !self.services.contains_key(key) {
             return;
         }
         needed.sort();
         needed.dedup();
-        let before = match needed.is_empty() {
-            true => self.services.remove(key),
-            false => self.services.insert(key.clone(), needed.clone()),
+
+        let before = if needed.is_empty() {
+            self.services.remove(key)
+        } else {
+            self.services.insert(key.clone(), needed.clone())
         };
         let before = before.unwrap_or_default();
         let removed: Vec<_> = before.iter().filter(|old| needed.binary_search(old).is_err()).collect();
@@ -231,12 +246,14 @@ impl BalancerNameTracker {
         }
     }
 
+    /// Records that the service `key` uses `hostname` in the cluster `name`.
     fn add_service(&mut self, name: &Label, hostname: &Arc<str>, key: &FederatedKey, now: Moment) {
         let cluster = self.clusters.entry(name.clone()).or_default();
         match cluster.add(hostname, key) {
             Added::Known => {}
             Added::Omitted => {
-                if !std::mem::replace(&mut cluster.limit_logged, true) {
+                if !cluster.limit_logged {
+                    cluster.limit_logged = true;
                     let limit = MAX_HOSTNAMES_PER_CLUSTER;
                     warn!(
                         cluster = %name, service = %key, %hostname, limit,
@@ -254,7 +271,9 @@ impl BalancerNameTracker {
         if let Some(state) = self.hostnames.get_mut(hostname) {
             state.clusters.insert(name.clone());
             cluster.unresolved += usize::from(state.is_unresolved());
-            cluster.due.extend(state.due.map(|at| (at, hostname.clone())));
+            if let Some(at) = state.due {
+                cluster.due.insert((at, hostname.clone()));
+            }
             return;
         }
         let state = BalancerNameState { clusters: BTreeSet::from([name.clone()]), ..BalancerNameState::default() };
@@ -262,11 +281,12 @@ impl BalancerNameTracker {
         self.set_due(hostname, Some(now));
     }
 
+    /// Records that the service `key` no longer uses `hostname` in the cluster `name`. A hostname without users is
+    /// forgotten.
     fn remove_service(&mut self, name: &Label, hostname: &Arc<str>, key: &FederatedKey) {
         let Some(cluster) = self.clusters.get_mut(name) else { return };
-        if cluster.remove(hostname, key)
-            && let Some(state) = self.hostnames.get_mut(hostname)
-        {
+        let was_last_user = cluster.remove(hostname, key);
+        if was_last_user && let Some(state) = self.hostnames.get_mut(hostname) {
             state.clusters.remove(name);
             cluster.unresolved -= usize::from(state.is_unresolved());
             if let Some(at) = state.due {
@@ -292,7 +312,7 @@ impl BalancerNameTracker {
             self.add_cluster(name, &hostname, now);
             // If another cluster has the hostname too, the next lookup may find the addresses unchanged.
             let Some(state) = self.hostnames.get_mut(&hostname) else { continue };
-            let has_addresses = state.resolved().next().is_some();
+            let has_addresses = state.has_addresses();
             state.has_late_services = has_addresses;
             if has_addresses && state.due.is_some() {
                 self.set_due(&hostname, Some(now));
@@ -365,6 +385,8 @@ impl BalancerNameTracker {
     fn apply_answer(&mut self, hostname: &Arc<str>, answer: LookupResult, now: Moment) -> Vec<FederatedKey> {
         // The last service with this hostname may have been removed during the lookup.
         let Some(state) = self.hostnames.get_mut(hostname) else { return Vec::new() };
+
+        // The hostname leaves the counts of unresolved hostnames here. It is counted again below, with its new state.
         self.unresolved -= usize::from(state.is_unresolved());
         let mut is_logged = false;
         for cluster in &state.clusters {
@@ -372,18 +394,20 @@ impl BalancerNameTracker {
             cluster.unresolved -= usize::from(state.is_unresolved());
             is_logged |= cluster.unresolved < MAX_LOGGED_HOSTNAMES;
         }
+
         let accepted = accept_missing_families(state, answer);
         let mut wait = Duration::from_secs(MAX_LOOKUP_TTL.into());
         let mut changed = std::mem::take(&mut state.has_late_services);
-        for (n, result) in accepted.into_iter().enumerate() {
-            let family = &mut state.families[n];
-            let name = FAMILIES[n];
+        for (index, result) in accepted.into_iter().enumerate() {
+            let family = &mut state.families[index];
+            let name = FAMILIES[index];
             match result {
                 Ok(mut resolved) => {
                     let count = resolved.addresses.len();
                     if count > MAX_RESOLVED_ADDRESSES {
                         select_addresses(&mut resolved.addresses, &mut self.random);
-                        if !std::mem::replace(&mut state.limit_logged, true) {
+                        if !state.limit_logged {
+                            state.limit_logged = true;
                             let limit = MAX_RESOLVED_ADDRESSES;
                             warn!(
                                 %hostname, family = name, addresses = count, limit,
@@ -391,9 +415,10 @@ impl BalancerNameTracker {
                             );
                         }
                     }
-                    if std::mem::take(&mut family.failures) > 0 && is_logged {
+                    if family.failures > 0 && is_logged {
                         info!(%hostname, family = name, "load balancer hostname resolved again");
                     }
+                    family.failures = 0;
                     if count > 0 {
                         wait = wait.min(Duration::from_secs(resolved.ttl.max(MIN_LOOKUP_TTL).into()));
                     }
@@ -401,7 +426,7 @@ impl BalancerNameTracker {
                     family.resolved = resolved;
                 }
                 Err(error) => {
-                    self.failed_lookups[n] += 1;
+                    self.failed_lookups[index] += 1;
                     family.failures += 1;
                     if family.failures == 1 && is_logged {
                         let previous_addresses = family.resolved.addresses.len();
@@ -415,6 +440,7 @@ impl BalancerNameTracker {
                 }
             }
         }
+
         self.unresolved += usize::from(state.is_unresolved());
         let mut services = BTreeSet::new();
         for cluster in &state.clusters {
@@ -432,32 +458,44 @@ impl BalancerNameTracker {
 /// Replaces a negative `answer` for IPv4 or IPv6 with an empty address list, if the hostname evidently has no such
 /// addresses. All other errors stay errors, for which the caller keeps the last known addresses.
 fn accept_missing_families(state: &BalancerNameState, mut answer: LookupResult) -> LookupResult {
-    let is_negative = |error: &LookupError| matches!(error, LookupError::NoData | LookupError::NxDomain);
-    let has_addresses = |n: usize| !state.families[n].resolved.addresses.is_empty();
-    let is_missing = |n: usize| match (&answer[n], &answer[1 - n]) {
-        // Only addresses of the other family show that the resolver still answers for this name. Resolvers that
-        // block a name return NODATA for both families.
-        (Err(LookupError::NoData), Ok(_)) => true,
-        // Without previous addresses, nothing can be lost. Some servers return NXDOMAIN for AAAA although the name
-        // exists (RFC 4074 section 4.2). A name without any address is an error.
-        (Err(error), other) if is_negative(error) && !has_addresses(n) => {
-            has_addresses(1 - n) || !other.as_ref().is_err_and(is_negative)
-        }
-        (Ok(_) | Err(_), _) => false,
-    };
-    for (n, is_missing) in [is_missing(0), is_missing(1)].into_iter().enumerate() {
+    // Both families are judged by the original answer, before either result is replaced.
+    let is_missing = [is_family_missing(state, &answer, 0), is_family_missing(state, &answer, 1)];
+    for (result, is_missing) in answer.iter_mut().zip(is_missing) {
         if is_missing {
-            answer[n] = Ok(ResolvedAddresses::default());
+            *result = Ok(ResolvedAddresses::default());
         }
     }
     answer
 }
 
+/// Reports whether the error in `answer` for a `family` (0: IPv4, 1: IPv6) only means that the hostname has no such
+/// addresses.
+fn is_family_missing(state: &BalancerNameState, answer: &LookupResult, family: usize) -> bool {
+    let Err(error) = &answer[family] else { return false };
+    let other_family = 1 - family;
+    // Only addresses of the other family show that the resolver still answers for this name. Resolvers that block a
+    // name return NODATA for both families.
+    if *error == LookupError::NoData && answer[other_family].is_ok() {
+        return true;
+    }
+
+    // Without previous addresses, nothing can be lost. Some servers return NXDOMAIN for AAAA although the name exists
+    // (RFC 4074 section 4.2).
+    let had_addresses = !state.families[family].resolved.addresses.is_empty();
+    if !error.is_negative() || had_addresses {
+        return false;
+    }
+    // A name without any address is an error.
+    let other_had_addresses = !state.families[other_family].resolved.addresses.is_empty();
+    other_had_addresses || !answer[other_family].as_ref().is_err_and(LookupError::is_negative)
+}
+
 /// Reduces the list to [`MAX_RESOLVED_ADDRESSES`] random addresses.
 fn select_addresses(addresses: &mut Vec<IpAddr>, random: &mut Random) {
-    for n in 0..MAX_RESOLVED_ADDRESSES {
-        let rest = addresses.len() - n;
-        addresses.swap(n, n + random.below(rest as u32) as usize);
+    // A Fisher-Yates shuffle that ends after the positions that are kept.
+    for position in 0..MAX_RESOLVED_ADDRESSES {
+        let rest = addresses.len() - position;
+        addresses.swap(position, position + random.below(rest as u32) as usize);
     }
     addresses.truncate(MAX_RESOLVED_ADDRESSES);
     addresses.sort_unstable();

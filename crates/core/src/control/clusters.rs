@@ -46,6 +46,12 @@ impl TrackedCluster {
         (!self.restored_kinds.is_empty()).then_some(self.snapshot_written)
     }
 
+    /// Reports whether answers wait for the cluster's first sync, so that unknown names get SERVFAIL instead of
+    /// NXDOMAIN.
+    pub(super) fn is_awaited(&self) -> bool {
+        !self.is_synced && !self.is_late_registration
+    }
+
     /// Writes the flags that affect the cluster's position in answers, such as "unresponsive", to the record table.
     pub(super) fn apply_to(&self, cluster: ClusterId, table: &mut Publisher) {
         table.set_from_snapshot(cluster, self.snapshot_time().is_some());

@@ -49,6 +49,7 @@ impl Compilation {
         if !batch.is_empty() || !sets.is_empty() || !synced_by_batch.is_empty() {
             Some(PendingWork::Batch)
         } else if backlog.len() > shrunken_clusters.len() {
+            // Each shrunken cluster has one list in the backlog that changes no answer. Any further list does.
             Some(PendingWork::Backlog)
         } else {
             (!backlog.is_empty()).then_some(PendingWork::Cleanup)

@@ -8,8 +8,10 @@ use tracing::{info, warn};
 
 use super::{Action, Control};
 use crate::directives::DirectivePhase;
+use crate::health::AddressState;
 use crate::history::{EventObject, MAX_EXAMPLES, TrafficEvent};
 use crate::model::directive::{Directive, DirectiveAction};
+use crate::model::health::ProbedAddress;
 use crate::model::{ClusterBackend, ClusterId, FederatedKey, Health, Label, Moment, Reason};
 use crate::table::{Fitness, ServingChange};
 use crate::text::clip;
@@ -28,7 +30,9 @@ const MAX_CAUSE_LENGTH: usize = 300;
 /// Event that still collects changes.
 pub(super) struct OpenEvent {
     event: TrafficEvent,
+    /// Latest change. All changes of the event have its cluster, direction and fault.
     last: ServingChange,
+    /// Number of changes so far.
     changes: usize,
     causes: BTreeSet<String>,
     opened: Moment,
@@ -36,8 +40,16 @@ pub(super) struct OpenEvent {
 }
 
 impl OpenEvent {
+    /// Keeps the event open for another [`QUIET_TIME`], but not for more than [`MAX_DURATION`] in total.
     fn prolong(&mut self, now: Moment) {
         self.closes = (now + QUIET_TIME).min(self.opened + MAX_DURATION);
+    }
+
+    /// Reports whether `change` has the cluster, the direction and the fault of this event.
+    fn includes(&self, change: &ServingChange) -> bool {
+        self.last.cluster == change.cluster
+            && self.last.is_recovery == change.is_recovery
+            && self.last.fault == change.fault
     }
 }
 
@@ -50,68 +62,85 @@ impl Control {
         let now = self.now;
         // More names with the same cause may wait for their compilation.
         if !self.compilation.backlog.is_empty() {
-            self.open_events.iter_mut().for_each(|open| open.prolong(now));
+            for open in &mut self.open_events {
+                open.prolong(now);
+            }
         }
         self.close_events(|open| open.closes <= now);
     }
 
+    /// Adds a change to the open event with the same cluster, direction and fault, or opens a new event for it.
     fn add_change(&mut self, change: ServingChange) {
         let ServingChange { cluster, is_recovery, fault, .. } = change;
         let names = match &change.key {
             Some(set) if set.set_number().is_some() => self.publisher.members(set).take(MAX_EXAMPLES).collect(),
-            name => Vec::from_iter(name.clone()),
+            Some(name) => vec![name.clone()],
+            None => Vec::new(),
         };
         // A name that fails, recovers and fails again needs three events.
         self.close_events(|open| {
-            (open.last.cluster, open.last.is_recovery) == (cluster, !is_recovery)
-                && names.first().is_none_or(|name| open.event.examples.contains(name))
+            let is_opposite = open.last.cluster == cluster && open.last.is_recovery != is_recovery;
+            is_opposite && names.first().is_none_or(|name| open.event.examples.contains(name))
         });
-        let kind = |change: &ServingChange| (change.cluster, change.is_recovery, change.fault);
-        let mut open = match self.open_events.iter().position(|open| kind(&open.last) == kind(&change)) {
+
+        let mut open = match self.open_events.iter().position(|open| open.includes(&change)) {
             // A Service changes once for each of its zones.
             Some(index) if change.key.is_some() && self.open_events[index].last.key == change.key => return,
             Some(index) => self.open_events.remove(index),
-            None => {
-                let name = self.cluster_name(cluster).clone();
-                let cause = general_cause(fault, is_recovery);
-                let event =
-                    TrafficEvent { is_standby: true, ..TrafficEvent::new(self.clock(), name, is_recovery, cause) };
-                let last = change.clone();
-                let opened = self.now;
-                OpenEvent { event, last, changes: 0, causes: BTreeSet::new(), opened, closes: opened }
-            }
+            None => self.open_event(&change),
         };
         if open.changes < MAX_EXAMINED_CHANGES {
             let cause = self.examine(&change, names.first(), &mut open.event);
             let cause = cause.as_deref().unwrap_or(general_cause(fault, is_recovery));
             open.causes.insert(clip(&cause.replace(char::is_control, " "), MAX_CAUSE_LENGTH));
         }
+
         let event = &mut open.event;
         event.examples.extend(names.into_iter().take(MAX_EXAMPLES - event.examples.len()));
         event.names += change.names;
-        event.down += if change.is_down { change.names } else { 0 };
+        if change.is_down {
+            event.down += change.names;
+        }
         event.is_standby &= change.is_standby;
         open.prolong(self.now);
         self.open_events.push(OpenEvent { last: change, changes: open.changes + 1, ..open });
     }
 
+    /// Returns an event for changes like `change`. It contains no change yet.
+    fn open_event(&self, change: &ServingChange) -> OpenEvent {
+        let cluster = self.cluster_name(change.cluster).clone();
+        let cause = general_cause(change.fault, change.is_recovery);
+        let event = TrafficEvent::new(self.clock(), cluster, change.is_recovery, cause);
+        OpenEvent {
+            // The first change of a cluster that gets traffic clears the flag.
+            event: TrafficEvent { is_standby: true, ..event },
+            last: change.clone(),
+            changes: 0,
+            causes: BTreeSet::new(),
+            opened: self.now,
+            closes: self.now,
+        }
+    }
+
     /// Logs and reports the selected events.
     pub(super) fn close_events(&mut self, is_selected: impl Fn(&OpenEvent) -> bool) {
-        for open in Vec::from_iter(self.open_events.extract_if(.., |open| is_selected(open))) {
+        for open in self.open_events.extract_if(.., |open| is_selected(open)) {
             let OpenEvent { mut event, causes, last: ServingChange { cluster, fault, .. }, .. } = open;
             if causes.len() <= MAX_CAUSES {
                 event.cause = Vec::from_iter(causes).join("; ");
             }
             event.examples.sort();
             let is_planned = matches!(fault, Fitness::Working | Fitness::Drained | Fitness::Absent);
-            if event.is_recovery || is_planned && event.down == 0 {
+            if event.is_recovery || (is_planned && event.down == 0) {
                 info!("{event}")
             } else {
                 warn!("{event}")
             }
             if fault == Fitness::Drained && !event.is_recovery {
                 let census = self.publisher.census();
-                if let names @ 1.. = census.count(|name| name.fitness(cluster) == fault && name.is_served_by(cluster)) {
+                // A drained cluster serves a name only if no other cluster can.
+                let names = census.count(|name| name.fitness(cluster) == fault && name.is_served_by(cluster));
+                if names > 0 {
                     warn!(cluster = %event.cluster, names, "all clusters drained, failing open");
                 }
             }
@@ -121,15 +150,19 @@ impl Control {
 
     /// Returns the number of names that each cluster serves.
     pub(super) fn served_names(&self) -> BTreeMap<Label, usize> {
-        let count = |id| self.publisher.census().count(|name| name.is_served_by(id));
-        self.config().clusters_with_ids().map(|(id, cluster)| (cluster.name.clone(), count(id))).collect()
+        let mut counts = BTreeMap::new();
+        for (id, cluster) in self.config().clusters_with_ids() {
+            counts.insert(cluster.name.clone(), self.publisher.census().count(|name| name.is_served_by(id)));
+        }
+        counts
     }
 
     /// Reports the clusters that serve fewer or more names than `before` a change of the configuration.
     pub(super) fn record_reconfiguration(&mut self, before: &BTreeMap<Label, usize>) {
         let after = self.served_names();
         for cluster in BTreeSet::from_iter(before.keys().chain(after.keys())) {
-            let [old, new] = [before, &after].map(|counts| counts.get(cluster).copied().unwrap_or(0));
+            let old = before.get(cluster).copied().unwrap_or(0);
+            let new = after.get(cluster).copied().unwrap_or(0);
             if old != new {
                 let mut event = TrafficEvent::new(self.clock(), cluster.clone(), new > old, "new configuration");
                 event.names = old.abs_diff(new);
@@ -147,61 +180,100 @@ impl Control {
         if event.object.is_none() {
             event.object = name.and_then(|name| object_of(name, backend, change));
         }
-        let by_directive = |verb, has_action: fn(&DirectiveAction) -> bool| {
-            let Directive { author, reason, .. } = self.find_directive(cluster, name.zip(backend), has_action)?;
-            let part = |prefix, text: &str| if text.is_empty() { String::new() } else { format!("{prefix}{text}") };
-            Some(format!("{verb}{}{}", part(" by ", author), part(": ", reason)))
-        };
-        let forced_up = || by_directive("forced up", |action| *action == DirectiveAction::ForceUp);
-        let probed = |is_up: bool| {
-            let (name, health) = name.zip(self.health())?;
-            self.probed_addresses(name).into_iter().find(|(address, state)| {
-                address.cluster == *self.cluster_name(cluster)
-                    && is_up == (state.health() == Health::Up)
-                    && health.counts_for(name, address)
-            })
-        };
+
+        let subject = name.zip(backend);
         match (fault, is_recovery) {
-            (Fitness::Drained, false) => by_directive("drained", |own| matches!(own, DirectiveAction::Drain { .. })),
-            (Fitness::Drained, true) => by_directive("undrained", |own| matches!(own, DirectiveAction::Undrain { .. })),
+            (Fitness::Drained, false) => {
+                let drain =
+                    self.find_directive(cluster, subject, |action| matches!(action, DirectiveAction::Drain { .. }))?;
+                Some(directive_cause("drained", drain))
+            }
+            (Fitness::Drained, true) => {
+                let undrain =
+                    self.find_directive(cluster, subject, |action| matches!(action, DirectiveAction::Undrain { .. }))?;
+                Some(directive_cause("undrained", undrain))
+            }
             (Fitness::Failing, false) => {
-                let (address, state) = probed(false)?;
-                event.probe_error = event.probe_error.take().or(state.failure.as_deref().map(str::to_owned));
+                let (address, state) = self.find_probed_address(cluster, name?, |health| health != Health::Up)?;
+                if event.probe_error.is_none() {
+                    event.probe_error = state.failure.as_deref().map(str::to_owned);
+                }
                 Some(format!("{} fails its probe", address.host_port()))
             }
             (Fitness::Failing, true) => {
-                forced_up().or_else(|| Some(format!("{} passes its probe", probed(true)?.0.host_port())))
+                if let Some(cause) = self.forced_up_cause(cluster, subject) {
+                    return Some(cause);
+                }
+                let (address, _) = self.find_probed_address(cluster, name?, |health| health == Health::Up)?;
+                Some(format!("{} passes its probe", address.host_port()))
             }
-            (Fitness::Unready, false) => Some(match backend?.origin.as_ref().and_then(|own| own.unready.as_ref()) {
-                None | Some(Reason::NoReadyEndpoint { .. }) => "no ready pod".to_owned(),
-                Some(reason) => reason.to_string(),
-            }),
+            (Fitness::Unready, false) => match backend?.origin.as_ref().and_then(|origin| origin.unready.as_ref()) {
+                None | Some(Reason::NoReadyEndpoint { .. }) => Some("no ready pod".to_owned()),
+                Some(reason) => Some(reason.to_string()),
+            },
             (Fitness::Reserve, false) => backend?.shortfall(),
-            (Fitness::Reserve, true) => forced_up(),
+            (Fitness::Reserve, true) => self.forced_up_cause(cluster, subject),
             (Fitness::Unready, true)
             | (Fitness::Working | Fitness::MassUnready | Fitness::WithoutAddress | Fitness::Absent, _) => None,
         }
     }
 
-    /// Returns a current directive for a whole cluster, or for a name with this backend.
+    /// Returns the cause "forced up" if such a directive applies to the whole cluster, or to a name with this backend.
+    fn forced_up_cause(&self, cluster: ClusterId, subject: Option<(&FederatedKey, &ClusterBackend)>) -> Option<String> {
+        let directive = self.find_directive(cluster, subject, |action| *action == DirectiveAction::ForceUp)?;
+        Some(directive_cause("forced up", directive))
+    }
+
+    /// Returns an address of `name` in `cluster` whose verdict counts for the name, and whose health `is_wanted`.
+    fn find_probed_address(
+        &self,
+        cluster: ClusterId,
+        name: &FederatedKey,
+        is_wanted: fn(Health) -> bool,
+    ) -> Option<(&ProbedAddress, &AddressState)> {
+        let monitor = self.health()?;
+        self.probed_addresses(name).into_iter().find(|(address, state)| {
+            address.cluster == *self.cluster_name(cluster)
+                && is_wanted(state.health())
+                && monitor.counts_for(name, address)
+        })
+    }
+
+    /// Returns a directive that is in effect for the whole cluster, or for a name with this backend (`subject`).
     fn find_directive(
         &self,
         cluster: ClusterId,
-        name: Option<(&FederatedKey, &ClusterBackend)>,
+        subject: Option<(&FederatedKey, &ClusterBackend)>,
         has_action: fn(&DirectiveAction) -> bool,
     ) -> Option<&Directive> {
-        let applies_to = |target: &FederatedKey| {
-            name.is_some_and(|(name, backend)| {
-                target == name || matches!(backend.routed_services(), [only] if target.as_service() == Some(only))
-            })
-        };
-        let current = self.directives().tracked(self.now).into_iter().filter(|tracked| {
-            tracked.cluster == cluster && matches!(tracked.phase, DirectivePhase::Active | DirectivePhase::Shifting(_))
-        });
-        current
-            .map(|tracked| tracked.directive)
-            .find(|own| has_action(&own.action) && own.service.iter().all(applies_to))
+        for tracked in self.directives().tracked(self.now) {
+            let is_in_effect = matches!(tracked.phase, DirectivePhase::Active | DirectivePhase::Shifting(_));
+            if tracked.cluster != cluster || !is_in_effect || !has_action(&tracked.directive.action) {
+                continue;
+            }
+            let Some(target) = &tracked.directive.service else { return Some(tracked.directive) };
+            let Some((name, backend)) = subject else { continue };
+            // A directive for a Service also applies to a host name that routes only to this Service.
+            if target == name || matches!(backend.routed_services(), [only] if target.as_service() == Some(only)) {
+                return Some(tracked.directive);
+            }
+        }
+        None
     }
+}
+
+/// Returns a cause such as "drained by alice: upgrade". An empty author or reason is omitted.
+fn directive_cause(verb: &str, directive: &Directive) -> String {
+    let mut cause = verb.to_owned();
+    if !directive.author.is_empty() {
+        cause.push_str(" by ");
+        cause.push_str(&directive.author);
+    }
+    if !directive.reason.is_empty() {
+        cause.push_str(": ");
+        cause.push_str(&directive.reason);
+    }
+    cause
 }
 
 /// Returns a cause that fits all changes into or out of the state `fault`.
@@ -222,12 +294,14 @@ fn general_cause(fault: Fitness, is_recovery: bool) -> &'static str {
 /// Returns the Service or the route of a name, or its Gateway if the change concerns a whole candidate set.
 fn object_of(name: &FederatedKey, backend: Option<&ClusterBackend>, change: &ServingChange) -> Option<EventObject> {
     let origin = backend.and_then(|backend| backend.origin.as_deref());
-    let gateway = origin.and_then(|origin| origin.gateways.first()).filter(|_| change.key.as_ref() != Some(name));
+    let concerns_only_name = change.key.as_ref() == Some(name);
+    let gateway = if concerns_only_name { None } else { origin.and_then(|origin| origin.gateways.first()) };
     let (kind, namespace, name) = match (name, gateway) {
         (FederatedKey::Service(key), _) => ("Service", &key.namespace, key.name.as_str()),
         (FederatedKey::Host(_), Some(key)) => (key.kind.name(), &key.namespace, &*key.name),
         (FederatedKey::Host(_), None) => {
-            origin?.routes.first().map(|key| (key.kind.name(), &key.namespace, &*key.name))?
+            let route = origin?.routes.first()?;
+            (route.kind.name(), &route.namespace, &*route.name)
         }
     };
     Some(EventObject { kind: kind.to_owned(), namespace: namespace.to_string(), name: name.to_owned() })

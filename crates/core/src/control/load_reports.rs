@@ -16,14 +16,16 @@ use crate::pacing::yield_if_due;
 /// Current load reports (ServiceLoad and ClusterLoad objects) of each cluster, by object key. Only ServiceLoads have a
 /// namespace, so keys of the two kinds cannot collide.
 #[derive(Debug, Default)]
-pub struct LoadReports(HashMap<ClusterId, HashMap<ObjectKey, StoredReport, FixedState>>);
+pub struct LoadReports(HashMap<ClusterId, ClusterReports>);
+
+type ClusterReports = HashMap<ObjectKey, StoredReport, FixedState>;
 
 /// Record of a load report that was already applied. `subject` is the cluster, or service in a cluster, that it describes.
-/// A report that arrives again with the same fingerprint (`stamp`) is ignored.
+/// A report that arrives again with the same `fingerprint` is ignored.
 #[derive(Debug)]
 struct StoredReport {
     subject: LoadSubject,
-    stamp: u64,
+    fingerprint: u64,
 }
 
 /// Result of applying an update of a cluster's load reports (ServiceLoad and ClusterLoad objects).
@@ -47,86 +49,114 @@ impl LoadReports {
         now: Moment,
     ) -> LoadReportChanges {
         let reports = self.0.entry(cluster).or_default();
-        let mut changed = Vec::new();
-        let mut exceeded_limit = false;
-        let mut store = |reports: &mut HashMap<ObjectKey, StoredReport, FixedState>, object: Object| {
-            let key = object.key();
-            let Object::Load(LoadReport { service, load, valid_for: valid, fingerprint: stamp }) = object else {
-                return;
-            };
-            let subject = match service {
-                Some(service) => LoadSubject::Service(cluster, service.into()),
-                None => LoadSubject::Cluster(cluster),
-            };
-            match reports.get(&key) {
-                Some(stored) if stored.stamp == stamp => return,
-                None if reports.len() >= limit => {
-                    exceeded_limit = true;
-                    return;
-                }
-                Some(_) | None => {}
-            }
-            if loads.record(&subject, load, LoadSource::Object { until: now + valid }, now) {
-                changed.push(subject.clone());
-            }
-            reports.insert(key, StoredReport { subject, stamp });
-        };
-        let mut deleted = Vec::new();
+        let changes = LoadReportChanges { changed_subjects: Vec::new(), exceeded_limit: false };
+        let mut writer = ReportWriter { cluster, reports, loads, limit, now, changes };
         match update {
-            Update::Apply(object) => store(reports, object),
-            Update::Delete(_, key) => deleted.push(key),
-            Update::Reset { kind, objects, keep } => {
-                let count = objects.len() + keep.len();
-                let mut listed = HashSet::with_capacity_and_hasher(count, FixedState::default());
-                listed.extend(keep);
-                for object in &objects {
-                    listed.insert(object.key());
-                    yield_if_due();
-                }
-                // A list replaces only the reports of its own kind.
-                let is_of_kind = |stored: &StoredReport| match stored.subject {
-                    LoadSubject::Service(..) => kind == ObjectKind::ServiceLoad,
-                    LoadSubject::Cluster(_) => kind == ObjectKind::ClusterLoad,
-                };
-                let missing = reports.iter().filter(|(key, stored)| {
-                    yield_if_due();
-                    is_of_kind(stored) && !listed.contains(*key)
-                });
-                deleted.extend(missing.map(|(key, _)| key.clone()));
-                for object in objects {
-                    store(reports, object);
-                    yield_if_due();
-                }
-                // Freeing all keys in one step would delay queries for too long.
-                for key in listed {
-                    drop(key);
-                    yield_if_due();
-                }
-            }
+            Update::Apply(object) => writer.store(object),
+            Update::Delete(_, key) => writer.delete(&key),
+            Update::Reset { kind, objects, keep } => writer.reset(kind, objects, keep),
         }
-        for key in deleted {
-            let Some(StoredReport { subject, .. }) = reports.remove(&key) else { continue };
-            if loads.record(&subject, None, LoadSource::Object { until: now }, now) {
-                changed.push(subject);
-            }
-        }
-        LoadReportChanges { changed_subjects: changed, exceeded_limit }
+        writer.changes
     }
 
     /// Converts the state to the cluster IDs of a new configuration. `new_id` returns `None` for a removed cluster.
     pub fn renumbered(self, new_id: impl Fn(ClusterId) -> Option<ClusterId>) -> LoadReports {
-        let renumber_cluster = |(id, reports): (ClusterId, HashMap<ObjectKey, StoredReport, FixedState>)| {
-            let id = new_id(id)?;
-            let renumber = |stored: StoredReport| StoredReport {
-                subject: match stored.subject {
-                    LoadSubject::Cluster(_) => LoadSubject::Cluster(id),
-                    LoadSubject::Service(_, key) => LoadSubject::Service(id, key),
-                },
-                ..stored
-            };
-            Some((id, reports.into_iter().map(|(key, stored)| (key, renumber(stored))).collect()))
+        let mut renumbered = LoadReports::default();
+        for (old_id, mut reports) in self.0 {
+            let Some(id) = new_id(old_id) else { continue };
+            for report in reports.values_mut() {
+                let (LoadSubject::Cluster(cluster) | LoadSubject::Service(cluster, _)) = &mut report.subject;
+                *cluster = id;
+            }
+            renumbered.0.insert(id, reports);
+        }
+        renumbered
+    }
+}
+
+impl StoredReport {
+    /// Returns the kind of the object that contained the report.
+    fn kind(&self) -> ObjectKind {
+        match self.subject {
+            LoadSubject::Service(..) => ObjectKind::ServiceLoad,
+            LoadSubject::Cluster(_) => ObjectKind::ClusterLoad,
+        }
+    }
+}
+
+/// Writer that applies one update to the reports of a cluster and to the load tracker.
+struct ReportWriter<'a> {
+    cluster: ClusterId,
+    reports: &'a mut ClusterReports,
+    loads: &'a mut LoadTracker,
+    /// Maximum number of reports of the cluster.
+    limit: usize,
+    now: Moment,
+    changes: LoadReportChanges,
+}
+
+impl ReportWriter<'_> {
+    /// Adds or replaces a report, unless it is already stored or the cluster has too many.
+    fn store(&mut self, object: Object) {
+        let key = object.key();
+        let Object::Load(LoadReport { service, load, valid_for, fingerprint }) = object else { return };
+        match self.reports.get(&key) {
+            Some(stored) if stored.fingerprint == fingerprint => return,
+            None if self.reports.len() >= self.limit => {
+                self.changes.exceeded_limit = true;
+                return;
+            }
+            Some(_) | None => {}
+        }
+        let subject = match service {
+            Some(service) => LoadSubject::Service(self.cluster, service.into()),
+            None => LoadSubject::Cluster(self.cluster),
         };
-        LoadReports(self.0.into_iter().filter_map(renumber_cluster).collect())
+        let source = LoadSource::Object { until: self.now + valid_for };
+        let is_shedding_changed = self.loads.record(&subject, load, source, self.now);
+        if is_shedding_changed {
+            self.changes.changed_subjects.push(subject.clone());
+        }
+        self.reports.insert(key, StoredReport { subject, fingerprint });
+    }
+
+    /// Removes a report, so that the load of its subject is unknown.
+    fn delete(&mut self, key: &ObjectKey) {
+        let Some(StoredReport { subject, .. }) = self.reports.remove(key) else { return };
+        let is_shedding_changed = self.loads.record(&subject, None, LoadSource::Object { until: self.now }, self.now);
+        if is_shedding_changed {
+            self.changes.changed_subjects.push(subject);
+        }
+    }
+
+    /// Replaces the reports of one kind with a complete list, see [`Update::Reset`].
+    fn reset(&mut self, kind: ObjectKind, objects: Vec<Object>, keep: Vec<ObjectKey>) {
+        let mut listed = HashSet::with_capacity_and_hasher(objects.len() + keep.len(), FixedState::default());
+        listed.extend(keep);
+        for object in &objects {
+            listed.insert(object.key());
+            yield_if_due();
+        }
+        let mut missing = Vec::new();
+        for (key, stored) in self.reports.iter() {
+            if stored.kind() == kind && !listed.contains(key) {
+                missing.push(key.clone());
+            }
+            yield_if_due();
+        }
+
+        for object in objects {
+            self.store(object);
+            yield_if_due();
+        }
+        // Freeing all keys in one step would delay queries for too long.
+        for key in listed {
+            drop(key);
+            yield_if_due();
+        }
+        for key in missing {
+            self.delete(&key);
+        }
     }
 }
 

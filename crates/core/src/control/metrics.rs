@@ -43,10 +43,12 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
         let help = "Directives (orders of operators, such as a drain) by cluster, action and phase.";
         scrape.gauge("signpost_directives", help, &[("cluster", cluster), ("action", action), ("phase", phase)], 1_u64);
     }
-    control.publisher.signatures().into_iter().for_each(|signatures| signatures.write_metrics(scrape));
-    for (zone, dnssec) in
-        control.config().zones.iter().filter_map(|zone| Some((zone.name.to_string(), zone.dnssec.as_ref()?)))
-    {
+    if let Some(signatures) = control.publisher.signatures() {
+        signatures.write_metrics(scrape);
+    }
+    for zone in &control.config().zones {
+        let Some(dnssec) = &zone.dnssec else { continue };
+        let zone = zone.name.to_string();
         for (key, role) in dnssec.keys.all().zip(["signing", "published"]) {
             let labels = &[("zone", &*zone), ("tag", &key.tag.to_string()), ("role", role)];
             scrape.gauge("signpost_dnssec_key", "DNSSEC keys in use. A zone has two during a rollover.", labels, 1_u64);

@@ -29,12 +29,17 @@ impl Notes {
         if self.get(key) == notes {
             return Vec::new();
         }
-        let before = match notes.is_empty() {
-            true => self.by_service.remove(key).unwrap_or_default(),
-            false => self.by_service.insert(key.clone(), notes.clone()).unwrap_or_default(),
+        let before = if notes.is_empty() {
+            self.by_service.remove(key).unwrap_or_default()
+        } else {
+            self.by_service.insert(key.clone(), notes.clone()).unwrap_or_default()
         };
-        before.iter().for_each(|note| *self.counts.entry(note.category()).or_default() -= 1);
-        notes.iter().for_each(|note| *self.counts.entry(note.category()).or_default() += 1);
+        for note in &before {
+            *self.counts.entry(note.category()).or_default() -= 1;
+        }
+        for note in &notes {
+            *self.counts.entry(note.category()).or_default() += 1;
+        }
         // A headless Service can have a note for each of its 20,000 pods.
         notes.into_iter().filter(|note| before.binary_search(note).is_err()).collect()
     }
@@ -50,7 +55,8 @@ impl Notes {
     /// Returns the notes (reasons why answers omit something) of the selected categories, sorted by service. Their number
     /// is known, so the scan stops after the last one, and does not start if there are none.
     pub fn select(&self, is_selected: impl Fn(Category) -> bool) -> impl Iterator<Item = (&FederatedKey, &Note)> {
-        let count: u64 = Category::VARIANTS.iter().filter(|all| is_selected(**all)).map(|all| self.count(*all)).sum();
+        let categories = Category::VARIANTS.iter().copied().filter(|category| is_selected(*category));
+        let count: u64 = categories.map(|category| self.count(category)).sum();
         let all = self.by_service.iter().flat_map(|(key, notes)| notes.iter().map(move |note| (key, note)));
         all.filter(move |(_, note)| is_selected(note.category())).take(count as usize)
     }
@@ -73,21 +79,28 @@ pub(super) struct NoteLog {
 }
 
 impl NoteLog {
+    /// Logs those `notes` of a service that describe an omitted name or address, as far as the limits allow.
     pub fn write(&mut self, config: &Config, service: &FederatedService, notes: &[Note], now: Moment) {
         let mut omissions = notes.iter().filter(|note| note.category().is_omission()).peekable();
         let is_harmless = omissions.clone().all(|note| note.category().is_harmless());
-        if omissions.peek().is_none() || !self.has_space(is_harmless, now) {
+        if omissions.peek().is_none() {
             return;
         }
+        if !self.has_space(is_harmless, now) {
+            return;
+        }
+
         let origins = service.backends.iter().filter_map(|backend| backend.origin.as_deref());
         let route = origins.flat_map(|origin| &origin.routes).next();
         for note in omissions.by_ref().take(MAX_PER_SERVICE) {
             let reason = note.category().label();
             let sentence = note_sentence(config, &service.key, note);
+            // A note without a subject names no object, so the log adds the name's first route.
             let route = route.filter(|_| note.subject.is_none()).map(ToString::to_string);
             if is_harmless { info!(reason, "{sentence}") } else { warn!(reason, route, "{sentence}") }
         }
-        if let more @ 1.. = omissions.count() {
+        let more = omissions.count();
+        if more > 0 {
             warn!(service = %service.key, more, "more names and addresses of this service are omitted from answers");
         }
     }

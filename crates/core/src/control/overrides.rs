@@ -72,14 +72,21 @@ impl Overrides {
     /// Changes from the configuration `old` to `config`. All services have to be published again afterwards.
     pub fn reconfigure(&mut self, old: &Config, config: &Arc<Config>, instance: &Arc<str>, now: Moment) {
         let rules = shedding_rules(config);
-        let new_id = |old_id: ClusterId| config.find_cluster(&old.cluster(old_id).name).map(|(id, _)| id);
-        self.loads = std::mem::replace(&mut self.loads, LoadTracker::new(rules)).renumbered(rules, new_id);
-        self.load_reports = std::mem::take(&mut self.load_reports).renumbered(new_id);
+        let old_loads = std::mem::replace(&mut self.loads, LoadTracker::new(rules));
+        self.loads = old_loads.renumbered(rules, |id| renumber(id, old, config));
+        self.load_reports = std::mem::take(&mut self.load_reports).renumbered(|id| renumber(id, old, config));
         // No later list would remove the directives of a cluster whose source reads none any more.
-        let reader = |old_id| new_id(old_id).filter(|id| config.cluster(*id).kinds().contains(&ObjectKind::Directive));
-        self.directives = std::mem::take(&mut self.directives).renumbered(rules.ttl, reader, now);
+        self.directives = std::mem::take(&mut self.directives).renumbered(
+            rules.ttl,
+            |id| renumber(id, old, config).filter(|id| config.cluster(*id).kinds().contains(&ObjectKind::Directive)),
+            now,
+        );
+
         // The new table has other candidate sets.
-        (self.target_users, self.own_states, self.outdated_sets) = Default::default();
+        self.target_users = TargetUsers::default();
+        self.own_states.clear();
+        self.outdated_sets.clear();
+
         self.hostnames.reconfigure(config);
         self.waits.configure(config);
         if old.resolvers != config.resolvers {
@@ -87,17 +94,20 @@ impl Overrides {
         }
         match (&mut self.health, &config.health) {
             (Some(monitor), Some(health)) => monitor.reconfigure(config.clone(), health),
-            (_, health) => {
-                self.health = health.as_ref().map(|health| HealthMonitor::new(config.clone(), health, instance.clone()))
-            }
+            (None, Some(health)) => self.health = Some(HealthMonitor::new(config.clone(), health, instance.clone())),
+            (_, None) => self.health = None,
         }
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
-        let health = self.health.as_ref().and_then(HealthMonitor::next_deadline);
-        let deadlines =
-            [self.hostnames.next_deadline(), self.directives.next_deadline(), health, self.loads.next_deadline()];
-        deadlines.into_iter().flatten().chain(self.waits.next_deadline()).min()
+        let deadlines = [
+            self.hostnames.next_deadline(),
+            self.directives.next_deadline(),
+            self.health.as_ref().and_then(HealthMonitor::next_deadline),
+            self.loads.next_deadline(),
+            self.waits.next_deadline(),
+        ];
+        deadlines.into_iter().flatten().min()
     }
 
     /// Writes a service to the table from which queries are answered. It first applies the addresses of load balancer host
@@ -110,32 +120,36 @@ impl Overrides {
         service: Option<&FederatedService>,
         now: Moment,
     ) -> Vec<Note> {
-        let has_hostnames =
-            |service: &&FederatedService| service.backends.iter().any(|backend| !backend.hostnames.is_empty());
-        let mut resolved = service.filter(has_hostnames).cloned();
-        let targets = resolved.as_mut().map(|service| replace_own_targets(service, index, publisher));
-        let Overrides { directives, hostnames, health: health_monitor, .. } = self;
-        hostnames.set_hostnames(key, resolved.as_ref().map_or(&[], |service| &service.backends), now);
-        resolved.iter_mut().for_each(|service| hostnames.add_addresses(&mut service.backends));
+        // Few services have load balancer host names or directives. Only those are copied, to be changed.
+        let mut resolved = service.filter(|service| has_hostnames(service)).cloned();
+        let mut targets = BTreeSet::new();
+        if let Some(resolved) = &mut resolved {
+            targets = replace_own_targets(resolved, index, publisher);
+            self.hostnames.set_hostnames(key, &resolved.backends, now);
+            self.hostnames.add_addresses(&mut resolved.backends);
+        } else {
+            self.hostnames.set_hostnames(key, &[], now);
+        }
         let service = resolved.as_ref().or(service);
-        let overridden = service.and_then(|service| directives.overridden(service));
+        let overridden = service.and_then(|service| self.directives.overridden(service));
         let service = overridden.as_ref().or(service);
         let backends = service.map_or(&[][..], |service| &service.backends);
-        let hostname_of = |backend: &ClusterBackend, address| hostnames.hostname_of(backend, address);
-        if let Some(health_monitor) = health_monitor {
-            health_monitor.update_service(key, backends, &hostname_of, now);
+
+        if let Some(monitor) = &mut self.health {
+            monitor.update_service(
+                key,
+                backends,
+                &|backend, address| self.hostnames.hostname_of(backend, address),
+                now,
+            );
         }
         let waits = self.update_waits(publisher.config(), index, key, backends, now);
-        let may_shed = self.record_loads(publisher.config(), key, backends, now)
-            || overridden.is_some()
-            || key.as_host().is_some();
-        let shedding = |cluster| match backends.iter().find(|backend| may_shed && backend.cluster == cluster) {
-            Some(backend) => backend_shedding(&self.loads, &self.directives, key, backend),
-            None => Shedding::default(),
-        };
+        let has_load = self.record_loads(publisher.config(), key, backends, now);
+        // Most services shed nothing, and need no lookups for it. A host name also sheds for its backend Services.
+        let may_shed = has_load || overridden.is_some() || key.as_host().is_some();
         let profile = service.and_then(|service| self.profile(service, &waits));
         let overrides = RuntimeOverrides {
-            shedding: &shedding,
+            shedding: &|cluster| if may_shed { self.shedding_in(cluster, key, backends) } else { Shedding::default() },
             health: &|backend, address| self.health_of(key, backend, address),
             is_port_up: &|backend, address| self.is_port_up(key, backend, address),
             is_waiting: &|cluster| waits.waiting.contains(&cluster),
@@ -143,19 +157,33 @@ impl Overrides {
         };
         let old_set = publisher.set_of(key).map(|set| set.key.clone());
         let notes = publisher.publish_with(key, service, &overrides);
+
+        // The name may have joined or left a candidate set, which has the probes and lookups of all its members.
         let set = publisher.set_of(key).map(|set| &set.key);
-        self.target_users.set(set.unwrap_or(key), targets.unwrap_or_default());
+        self.target_users.set(set.unwrap_or(key), targets);
         if let Some(set) = set {
             self.pass_to_set(key, set, backends, now);
             let hash = self.hash_own_state(key, backends, &notes, &waits);
-            if self.own_states.insert(set.clone(), hash).is_some_and(|old| old != hash) {
+            let old_hash = self.own_states.insert(set.clone(), hash);
+            if old_hash.is_some_and(|old_hash| old_hash != hash) {
                 self.outdated_sets.insert(set.clone());
             }
         }
-        if let Some(old_set) = old_set.filter(|old| publisher.set(old).is_none()) {
+        if let Some(old_set) = old_set
+            && publisher.set(&old_set).is_none()
+        {
             self.forget_set(&old_set, now);
         }
         notes
+    }
+
+    /// Returns the share of the answers for `key` that are steered away from `cluster`, if it has one of the
+    /// `backends`.
+    fn shedding_in(&self, cluster: ClusterId, key: &FederatedKey, backends: &[ClusterBackend]) -> Shedding {
+        match backends.iter().find(|backend| backend.cluster == cluster) {
+            Some(backend) => backend_shedding(&self.loads, &self.directives, key, backend),
+            None => Shedding::default(),
+        }
     }
 
     /// Records the loads in the annotations of a service. Returns false if the service has no load from any source.
@@ -166,8 +194,10 @@ impl Overrides {
         for (cluster, _) in config.clusters_with_ids() {
             let backend = backends.iter().find(|backend| backend.cluster == cluster);
             let load = backend.and_then(|backend| backend.overrides.load);
-            if self.loads.record(&LoadSubject::Service(cluster, key.clone()), load, LoadSource::Annotation, now) {
-                self.changed_annotations.extend(key.as_service().map(|key| (cluster, key.clone())));
+            let subject = LoadSubject::Service(cluster, key.clone());
+            let is_shedding_changed = self.loads.record(&subject, load, LoadSource::Annotation, now);
+            if is_shedding_changed && let Some(service) = key.as_service() {
+                self.changed_annotations.push((cluster, service.clone()));
             }
         }
         true
@@ -182,34 +212,42 @@ impl Overrides {
             let DirectiveEffect { drained, shifted_share, forced_up, short_ttl } =
                 self.directives.name_effect(key, backend);
             let shedding = backend_shedding(&self.loads, &self.directives, key, backend).to_bits();
-            profile.add((
-                drained,
-                shifted_share,
-                forced_up,
-                short_ttl,
-                shedding,
-                waits.waiting.contains(&backend.cluster),
-            ));
+            let is_waiting = waits.waiting.contains(&backend.cluster);
+            profile.add((drained, shifted_share, forced_up, short_ttl, shedding, is_waiting));
         }
-        let probed = self.health.iter().flat_map(|monitor| monitor.addresses_of(key));
-        let own: Vec<_> = probed.filter(|(address, _)| address.service.is_some()).collect();
-        // Whether a failure counts depends on the name's other probes.
-        let has_failure = own.iter().any(|(_, state)| state.health() != Health::Up);
-        let counts = |address| self.health.as_ref().is_some_and(|monitor| monitor.counts_for(key, address));
-        profile.add(Vec::from_iter(own.iter().filter(|_| has_failure).map(|&(address, state)| {
-            let evidence = (state.has_worked(), state.failed_request().map(|result| result as u8));
-            (&address.cluster, address.host_port(), state.health(), evidence, counts(address))
-        })));
-        // A TCP probe with settings of its own replaces the shared one.
-        profile.add(own.iter().any(|(_, state)| !state.sends_request()).then_some(key));
-        profile
-            .add(Vec::from_iter(service.notes.iter().map(|note| (note.cluster.map(|id| id.0), note.category() as u8))));
+        self.add_own_probes(key, &mut profile);
+        let notes = service.notes.iter().map(|note| (note.cluster.map(|id| id.0), note.category() as u8));
+        profile.add(Vec::from_iter(notes));
         Some(profile)
+    }
+
+    /// Adds the verdicts of the probes that only the name `key` has to its `profile`. Shared TCP probes are not part of
+    /// it.
+    fn add_own_probes(&self, key: &FederatedKey, profile: &mut NameProfile) {
+        let probed = self.health.iter().flat_map(|monitor| monitor.addresses_of(key));
+        let own_probes: Vec<_> = probed.filter(|(address, _)| address.service.is_some()).collect();
+
+        // Whether a failure counts depends on the name's other probes, so one failure adds the verdicts of all.
+        let mut verdicts = Vec::new();
+        if own_probes.iter().any(|(_, state)| state.health() != Health::Up) {
+            for &(address, state) in &own_probes {
+                let evidence = (state.has_worked(), state.failed_request().map(|result| result as u8));
+                let counts = self.health.as_ref().is_some_and(|monitor| monitor.counts_for(key, address));
+                verdicts.push((&address.cluster, address.host_port(), state.health(), evidence, counts));
+            }
+        }
+        profile.add(verdicts);
+
+        // A TCP probe with settings of its own replaces the shared one, so the name cannot share its table entry.
+        let has_own_tcp_probe = own_probes.iter().any(|(_, state)| !state.sends_request());
+        profile.add(has_own_tcp_probe.then_some(key));
     }
 
     /// Makes verdicts and lookups of load balancers report the candidate `set` instead of its member `name`.
     fn pass_to_set(&mut self, name: &FederatedKey, set: &FederatedKey, backends: &[ClusterBackend], now: Moment) {
-        self.health.iter_mut().for_each(|monitor| monitor.pass_to_set(name, set));
+        if let Some(monitor) = &mut self.health {
+            monitor.pass_to_set(name, set);
+        }
         self.hostnames.set_hostnames(set, backends, now);
         self.hostnames.set_hostnames(name, &[], now);
         self.target_users.set(name, BTreeSet::new());
@@ -217,7 +255,9 @@ impl Overrides {
 
     /// Ends the probes and lookups of a candidate set that has lost its last member.
     fn forget_set(&mut self, set: &FederatedKey, now: Moment) {
-        self.health.iter_mut().for_each(|monitor| monitor.update_service(set, &[], &|_, _| None, now));
+        if let Some(monitor) = &mut self.health {
+            monitor.update_service(set, &[], &|_, _| None, now);
+        }
         self.hostnames.set_hostnames(set, &[], now);
         self.target_users.set(set, BTreeSet::new());
         self.own_states.remove(set);
@@ -235,7 +275,9 @@ impl Overrides {
     ) -> u64 {
         let mut hasher = DefaultHasher::new();
         let probed = self.health.iter().flat_map(|monitor| monitor.addresses_of(name));
-        probed.flat_map(|(_, state)| &state.probes).for_each(|probe| (probe.address, probe.port).hash(&mut hasher));
+        for probe in probed.flat_map(|(_, state)| &state.probes) {
+            (probe.address, probe.port).hash(&mut hasher);
+        }
         for backend in backends {
             backend.overrides.load.hash(&mut hasher);
             for note in notes.iter().filter(|note| note.cluster == Some(backend.cluster)) {
@@ -259,40 +301,48 @@ impl Overrides {
         if !self.waits.is_enabled() {
             return waits;
         }
-        let time = config.return_after(key);
+        let return_after = config.return_after(key);
         for (id, cluster) in config.clusters_with_ids().filter(|(id, _)| index.is_synced(*id)) {
-            let own =
-                &backends[backends.partition_point(|b| b.cluster < id)..backends.partition_point(|b| b.cluster <= id)];
-            let Some(first) = own.first().filter(|first| first.is_exported_anywhere()) else {
+            let cluster_backends = backends_of(id, backends);
+            let Some(first) = cluster_backends.first().filter(|first| first.is_exported_anywhere()) else {
                 self.waits.forget_failure(&cluster.name, key);
                 continue;
             };
             // An operator who forces a cluster up also ends its wait.
-            let time = if self.directives.backend_effect(key, first).forced_up { Duration::ZERO } else { time };
-            let fails = !time.is_zero() && self.fails(config, key, own);
-            self.waits.observe(&cluster.name, key, fails || index.held_readiness(id) > 0, time, now);
-            waits.failing.extend(fails.then_some(id));
-            waits
-                .waiting
-                .extend((!time.is_zero() && !fails && self.waits.counts(&cluster.name, key, now)).then_some(id));
+            let wait = if self.directives.backend_effect(key, first).forced_up { Duration::ZERO } else { return_after };
+            let fails = !wait.is_zero() && self.fails(config, key, cluster_backends);
+            let is_mass_unready = index.held_readiness(id) > 0;
+            self.waits.observe(&cluster.name, key, fails || is_mass_unready, wait, now);
+            if fails {
+                waits.failing.push(id);
+            } else if !wait.is_zero() && self.waits.counts(&cluster.name, key, now) {
+                waits.waiting.push(id);
+            }
         }
         waits
     }
 
-    /// Reports whether the `backends` of one cluster are at step 3 of the ladder or later, for the clients outside or
-    /// inside of the clusters.
+    /// Reports whether the `backends` of one cluster fail for the clients outside or inside of the clusters.
     fn fails(&self, config: &Config, key: &FederatedKey, backends: &[ClusterBackend]) -> bool {
-        let health = |backend: &ClusterBackend, address| self.health_of(key, backend, address);
-        let fails_in_view = |internal: bool| {
-            let chosen = &backends_in_view(backends, &config.clusters, internal, &health)[0];
-            let addresses = IngressAddresses::new(chosen, config.cluster(chosen.cluster));
-            let addresses = if internal { addresses.internal } else { addresses.external };
+        self.fails_in_view(config, key, backends, false) || self.fails_in_view(config, key, backends, true)
+    }
+
+    /// Reports whether the `backends` of one cluster fail for the clients inside clusters (`internal`) or outside. They
+    /// fail if the backend for these clients is not ready, or if none of its load balancer's addresses is up.
+    fn fails_in_view(&self, config: &Config, key: &FederatedKey, backends: &[ClusterBackend], internal: bool) -> bool {
+        let in_view = backends_in_view(backends, &config.clusters, internal, &|backend, address| {
+            self.health_of(key, backend, address)
+        });
+        let chosen = &in_view[0];
+        let addresses = IngressAddresses::new(chosen, config.cluster(chosen.cluster));
+        let addresses = if internal { addresses.internal } else { addresses.external };
+        let verdicts = addresses.into_iter().map(|address| {
             // The chosen backend can be merged from several, which have their own probes.
-            let source = |address| backends.iter().find(|own| own.ingress.contains(&address)).unwrap_or(chosen);
-            let best = addresses.into_iter().map(|address| health(source(address), address)).min();
-            !chosen.ready || chosen.exposure == Exposure::LoadBalancer && best > Some(Health::Up)
-        };
-        [false, true].into_iter().any(fails_in_view)
+            let source = backends.iter().find(|backend| backend.ingress.contains(&address)).unwrap_or(chosen);
+            self.health_of(key, source, address)
+        });
+        let has_no_healthy_address = verdicts.min().is_some_and(|best| best > Health::Up);
+        !chosen.ready || (chosen.exposure == Exposure::LoadBalancer && has_no_healthy_address)
     }
 
     /// Returns the backends that [`publish`](Overrides::publish) selects for the clients inside clusters (`internal`) or
@@ -306,8 +356,9 @@ impl Overrides {
     ) -> Vec<ClusterBackend> {
         replace_own_targets(&mut service, index, table);
         self.hostnames.add_addresses(&mut service.backends);
-        let health = |backend: &ClusterBackend, address| self.health_of(&service.key, backend, address);
-        backends_in_view(&service.backends, &table.config().clusters, internal, &health)
+        backends_in_view(&service.backends, &table.config().clusters, internal, &|backend, address| {
+            self.health_of(&service.key, backend, address)
+        })
     }
 
     /// Returns the health of an address of the service `key`, as a directive forces it or as the probes find it.
@@ -319,14 +370,14 @@ impl Overrides {
         if let Some(health) = self.assumed_health.get(&address) {
             return *health;
         }
-        let hostname_of = |backend: &ClusterBackend, address| self.hostnames.hostname_of(backend, address);
-        self.health.as_ref().map_or(Health::Up, |monitor| monitor.health_of(key, backend, address, &hostname_of))
+        let Some(monitor) = &self.health else { return Health::Up };
+        monitor.health_of(key, backend, address, &|backend, address| self.hostnames.hostname_of(backend, address))
     }
 
     /// Reports whether the shared TCP probe of an address is up, whatever the service's own probe finds.
     fn is_port_up(&self, key: &FederatedKey, backend: &ClusterBackend, address: IpAddr) -> bool {
-        let hostname_of = |backend: &ClusterBackend, address| self.hostnames.hostname_of(backend, address);
-        self.health.as_ref().is_some_and(|monitor| monitor.is_port_up(key, backend, address, &hostname_of))
+        let Some(monitor) = &self.health else { return false };
+        monitor.is_port_up(key, backend, address, &|backend, address| self.hostnames.hostname_of(backend, address))
     }
 
     /// Writes the load and the drain of a whole cluster to the table.
@@ -337,6 +388,24 @@ impl Overrides {
         publisher.set_cluster_drain_share(cluster, effect.shifted_share);
         publisher.set_cluster_shedding(cluster, self.loads.shedding(&subject).combine(effect.shedding()));
     }
+}
+
+/// Returns the ID in the configuration `new` of the cluster that has `old_id` in `old`; `None` if the cluster was
+/// removed.
+fn renumber(old_id: ClusterId, old: &Config, new: &Config) -> Option<ClusterId> {
+    new.find_cluster(&old.cluster(old_id).name).map(|(id, _)| id)
+}
+
+/// Reports whether a load balancer of the service has a host name instead of addresses.
+fn has_hostnames(service: &FederatedService) -> bool {
+    service.backends.iter().any(|backend| !backend.hostnames.is_empty())
+}
+
+/// Returns the part of `backends` that belongs to `cluster`. They must be ordered by cluster.
+fn backends_of(cluster: ClusterId, backends: &[ClusterBackend]) -> &[ClusterBackend] {
+    let start = backends.partition_point(|backend| backend.cluster < cluster);
+    let end = backends.partition_point(|backend| backend.cluster <= cluster);
+    &backends[start..end]
 }
 
 /// Returns the share of one service's answers that are steered away from `cluster` because of load or a gradual drain.
@@ -357,11 +426,12 @@ pub fn backend_shedding(
     key: &FederatedKey,
     backend: &ClusterBackend,
 ) -> Shedding {
-    let own = loads.service_shedding(backend.cluster, key).combine(directives.backend_effect(key, backend).shedding());
-    let services = backend.routed_services().iter();
-    services
-        .map(|service| loads.service_shedding(backend.cluster, &service.clone().into()))
-        .fold(own, Shedding::combine)
+    let of_directives = directives.backend_effect(key, backend).shedding();
+    let mut shedding = loads.service_shedding(backend.cluster, key).combine(of_directives);
+    for service in backend.routed_services() {
+        shedding = shedding.combine(loads.service_shedding(backend.cluster, &service.clone().into()));
+    }
+    shedding
 }
 
 /// Returns the timing of load shedding, derived from the longest TTL of all zones with services. Clients cache answers for

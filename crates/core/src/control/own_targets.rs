@@ -3,7 +3,7 @@
 //! A DNS lookup of such a name would return to this server, and its result would depend on the resolver's location. The
 //! name is therefore replaced by the addresses that the zone file or the clusters give it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::index::{Index, IndexChanges};
@@ -19,6 +19,7 @@ const MAX_FOLLOWED_NAMES: usize = 16;
 pub(super) struct TargetUsers {
     /// Services that depend on each service, directly or through a chain.
     by_target: BTreeMap<FederatedKey, BTreeSet<FederatedKey>>,
+    /// Reverse of `by_target`: the services on which each service depends.
     targets: BTreeMap<FederatedKey, BTreeSet<FederatedKey>>,
 }
 
@@ -26,7 +27,9 @@ impl TargetUsers {
     /// Replaces the services on which `user` depends.
     pub fn set(&mut self, user: &FederatedKey, targets: BTreeSet<FederatedKey>) {
         for target in self.targets.remove(user).unwrap_or_default() {
-            if self.by_target.get_mut(&target).is_some_and(|users| users.remove(user) && users.is_empty()) {
+            let Some(users) = self.by_target.get_mut(&target) else { continue };
+            users.remove(user);
+            if users.is_empty() {
                 self.by_target.remove(&target);
             }
         }
@@ -39,15 +42,16 @@ impl TargetUsers {
     }
 
     /// Returns the services that depend on a service that `changes` names, in ascending order.
-    pub fn of(&self, changes: &IndexChanges) -> Vec<FederatedKey> {
+    pub fn affected_by(&self, changes: &IndexChanges) -> Vec<FederatedKey> {
         if self.by_target.is_empty() {
             return Vec::new();
         }
+        // The changes do not list the names of a gateway with many routes, so any target may have changed.
         if changes.gateways {
             return self.targets.keys().cloned().collect();
         }
-        let changed =
-            changes.services.iter().cloned().chain(changes.readiness.iter().map(|(key, _)| key.clone().into()));
+        let with_new_readiness = changes.readiness.iter().map(|(key, _)| FederatedKey::Service(key.clone()));
+        let changed = changes.services.iter().cloned().chain(with_new_readiness);
         sorted_unique(paced(changed).filter_map(|key| self.by_target.get(&key)).flatten().cloned())
     }
 }
@@ -61,13 +65,14 @@ pub(super) fn replace_own_targets(
 ) -> BTreeSet<FederatedKey> {
     let mut targets = BTreeMap::new();
     for backend in &mut service.backends {
-        let mut pending = std::mem::take(&mut backend.hostnames);
+        let mut pending = VecDeque::from(std::mem::take(&mut backend.hostnames));
         let mut followed = Vec::<Arc<str>>::new();
-        let mut next = 0;
-        while let Some(name) = pending.get(next).cloned() {
-            next += 1;
+        while let Some(name) = pending.pop_front() {
             let Some(sources) = table.name_sources(&name) else {
-                backend.hostnames.extend((!backend.hostnames.contains(&name)).then_some(name));
+                // Another server is responsible for the name, so it stays and is resolved with a DNS lookup.
+                if !backend.hostnames.contains(&name) {
+                    backend.hostnames.push(name);
+                }
                 continue;
             };
             if !followed.contains(&name) && followed.len() < MAX_FOLLOWED_NAMES {
@@ -75,7 +80,10 @@ pub(super) fn replace_own_targets(
                 pending.extend(follow(backend, sources, index, &mut targets));
             }
         }
-        if let (Some(name), [], []) = (followed.first(), &backend.ingress[..], &backend.hostnames[..]) {
+        if let Some(name) = followed.first()
+            && backend.ingress.is_empty()
+            && backend.hostnames.is_empty()
+        {
             service.notes.push(Note::in_cluster(backend.cluster, Reason::EmptyTarget { name: name.to_string() }));
         }
     }
@@ -98,34 +106,45 @@ fn follow(
             }
             NameSource::Generated { key, cluster } => (key, cluster),
         };
-        let look_up = |key: &FederatedKey| index.service(key).map(|service| service.backends).unwrap_or_default();
-        let mut found: Vec<&ClusterBackend> = targets.entry(key.clone()).or_insert_with_key(look_up).iter().collect();
-        found.retain(|other| other.exported && cluster.is_none_or(|id| id == other.cluster));
+        let candidates = targets
+            .entry(key.clone())
+            .or_insert_with(|| index.service(&key).map(|service| service.backends).unwrap_or_default());
+        let mut found: Vec<&ClusterBackend> = candidates.iter().collect();
+        found.retain(|target| target.exported && cluster.is_none_or(|id| id == target.cluster));
         if found.is_empty() {
             continue;
         }
-        found.retain(|other| other.exposure == Exposure::LoadBalancer);
+
+        found.retain(|target| target.exposure == Exposure::LoadBalancer);
         // Each cluster usually gives its own gateway the same name.
-        prefer(&mut found, |other| other.cluster == backend.cluster);
-        prefer(&mut found, |other| !other.is_internal);
-        backend.is_internal |= found.iter().any(|other| other.is_internal);
-        backend.ingress.extend(found.iter().flat_map(|other| &other.ingress));
-        // Clients of a Service behind a gateway use the gateway's ports, unless that passes the Service's own port through.
-        let own_port = backend.tcp_ports().next();
-        if let Some((origin, gateway)) = backend.origin.as_mut().filter(|own| !own.is_behind_gateway).zip(found.first())
-            && (!origin.web_ports.is_empty() || gateway.tcp_ports().all(|port| Some(port) != own_port))
-        {
-            origin.web_ports = gateway.web_ports();
-        }
-        // A Service is the gateway itself, whereas the pods behind a route's name are those of another application.
-        if let Some(origin) = &mut backend.origin
-            && !found.is_empty()
-            && found.iter().all(|other| !other.ready && !other.is_behind_gateway())
-        {
-            (backend.ready, origin.has_endpoints) = (false, false);
-            origin.unready.get_or_insert(Reason::UnreadyTarget { target: key.to_string() });
-        }
-        return found.iter().flat_map(|other| other.hostnames.iter().cloned()).collect();
+        prefer(&mut found, |target| target.cluster == backend.cluster);
+        prefer(&mut found, |target| !target.is_internal);
+        inherit_from_targets(backend, &key, &found);
+        return found.iter().flat_map(|target| target.hostnames.iter().cloned()).collect();
     }
     Vec::new()
+}
+
+/// Gives `backend` the addresses of `targets`, which are backends of the service `key`. The backend of a host name also
+/// gets their web ports, and becomes unready if they are unready gateways.
+fn inherit_from_targets(backend: &mut ClusterBackend, key: &FederatedKey, targets: &[&ClusterBackend]) {
+    backend.is_internal |= targets.iter().any(|target| target.is_internal);
+    backend.ingress.extend(targets.iter().flat_map(|target| &target.ingress));
+
+    let service_port = backend.tcp_ports().next();
+    let Some(origin) = &mut backend.origin else { return };
+    let Some(gateway) = targets.first() else { return };
+    // Clients of a Service behind a gateway use the gateway's ports, unless that passes the Service's own port through.
+    let passes_port_through = origin.web_ports.is_empty() && gateway.tcp_ports().any(|port| Some(port) == service_port);
+    if !origin.is_behind_gateway && !passes_port_through {
+        origin.web_ports = gateway.web_ports();
+    }
+
+    // Only a target that is a Service is the gateway itself. The pods behind a route's name belong to another
+    // application.
+    if targets.iter().all(|target| !target.ready && !target.is_behind_gateway()) {
+        backend.ready = false;
+        origin.has_endpoints = false;
+        origin.unready.get_or_insert(Reason::UnreadyTarget { target: key.to_string() });
+    }
 }

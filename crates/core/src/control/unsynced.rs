@@ -60,13 +60,16 @@ impl UnsyncedSources {
         let before = std::mem::take(&mut self.0);
         let clusters = config.clusters.iter().map(|cluster| UnsyncedSource::Cluster(cluster.name.clone()));
         let secrets = config.cluster_secrets.iter().filter(|secrets| !secrets.listed);
-        let with_limit = |source: UnsyncedSource| {
+        for source in clusters.chain(secrets.map(|_| UnsyncedSource::ClusterSecrets)) {
+            // The old deadline of a synced cluster is void. The cluster is awaited again if the reload discards its
+            // objects.
             let has_ended = matches!(&source, UnsyncedSource::Cluster(name) if was_synced(name));
-            let limit = before.get(&source).filter(|_| !has_ended).copied();
-            (source, limit.unwrap_or(TimeLimit { ends, is_absent: false }))
-        };
-        let sources = clusters.chain(secrets.map(|_| UnsyncedSource::ClusterSecrets));
-        self.0 = sources.map(with_limit).collect();
+            let limit = match before.get(&source) {
+                Some(limit) if !has_ended => *limit,
+                Some(_) | None => TimeLimit { ends, is_absent: false },
+            };
+            self.0.insert(source, limit);
+        }
     }
 
     /// Tells a new record table which clusters missed the deadline for their first sync, so that answers ignore them.
@@ -82,8 +85,7 @@ impl UnsyncedSources {
             return;
         }
         let config = publisher.config().clone();
-        let is_synced = |name: &Label| config.find_cluster(name).is_some_and(|(id, _)| index.is_synced(id));
-        self.0.retain(|source, _| !matches!(source, UnsyncedSource::Cluster(name) if is_synced(name)));
+        self.0.retain(|source, _| !matches!(source, UnsyncedSource::Cluster(name) if is_synced(&config, index, name)));
         for (source, limit) in self.0.iter_mut().filter(|(_, limit)| !limit.is_absent && limit.ends <= now) {
             limit.is_absent = true;
             ignore(source, publisher);
@@ -114,6 +116,11 @@ impl UnsyncedSources {
     pub fn next_deadline(&self) -> Option<Moment> {
         self.0.values().filter(|limit| !limit.is_absent).map(|limit| limit.ends).min()
     }
+}
+
+/// Reports whether `config` has a cluster with this name, and its objects in `index` are complete.
+pub fn is_synced(config: &Config, index: &Index, name: &Label) -> bool {
+    config.find_cluster(name).is_some_and(|(id, _)| index.is_synced(id))
 }
 
 /// Stops waiting for a cluster's first sync. Unknown names that it might have then get NXDOMAIN instead of SERVFAIL.

@@ -39,19 +39,20 @@ pub enum Added {
 }
 
 impl ClusterBalancerNames {
+    /// Records that `service` uses `hostname`.
     pub fn add(&mut self, hostname: &Arc<str>, service: &FederatedKey) -> Added {
-        let (list, added) = match self.resolved.contains_key(hostname) {
-            true => (&mut self.resolved, Added::Known),
-            false if self.resolved.len() < MAX_HOSTNAMES_PER_CLUSTER => (&mut self.resolved, Added::New),
-            false => (&mut self.omitted, Added::Omitted),
-        };
-        list.entry(hostname.clone()).or_default().insert(service.clone());
-        if added != Added::Omitted
-            && let Some(services) = self.omitted.remove(hostname)
-        {
-            self.resolved.entry(hostname.clone()).or_default().extend(services);
+        let is_known = self.resolved.contains_key(hostname);
+        if !is_known && self.resolved.len() >= MAX_HOSTNAMES_PER_CLUSTER {
+            self.omitted.entry(hostname.clone()).or_default().insert(service.clone());
+            return Added::Omitted;
         }
-        added
+        let services = self.resolved.entry(hostname.clone()).or_default();
+        services.insert(service.clone());
+        // Other services may have asked for the hostname while there was no room for it.
+        if let Some(waiting) = self.omitted.remove(hostname) {
+            services.extend(waiting);
+        }
+        if is_known { Added::Known } else { Added::New }
     }
 
     /// Records that `service` no longer uses `hostname`. Returns true if it was the last user of a resolved hostname.
@@ -88,5 +89,9 @@ impl ClusterBalancerNames {
 fn remove_from(list: &mut BalancerNameServices, hostname: &str, service: &FederatedKey) -> bool {
     let Some(services) = list.get_mut(hostname) else { return false };
     services.remove(service);
-    services.is_empty() && list.remove(hostname).is_some()
+    let was_last = services.is_empty();
+    if was_last {
+        list.remove(hostname);
+    }
+    was_last
 }

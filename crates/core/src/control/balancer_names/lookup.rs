@@ -39,6 +39,13 @@ pub enum LookupError {
     Failed(String),
 }
 
+impl LookupError {
+    /// Reports whether the error is a negative response (RFC 2308), as opposed to a lookup without a usable response.
+    pub(super) fn is_negative(&self) -> bool {
+        matches!(self, LookupError::NoData | LookupError::NxDomain)
+    }
+}
+
 pub type FamilyResult = Result<ResolvedAddresses, LookupError>;
 
 /// Results for IPv4 and IPv6.
