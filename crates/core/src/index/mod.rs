@@ -88,7 +88,7 @@ impl Index {
         let mut clusters = Vec::with_capacity(self.clusters.len());
         for cluster in &self.clusters {
             let mut renewed = ClusterObjects::new(cluster.policy, seed);
-            renewed.max_endpoints = cluster.max_endpoints;
+            renewed.services.limits.max_endpoints = cluster.services.limits.max_endpoints;
             clusters.push(renewed);
         }
         Index { seed, clusters, ..self }
@@ -113,7 +113,7 @@ impl Index {
     /// Limits the number of endpoints of one service in one cluster.
     pub fn with_max_endpoints(mut self, limit: u32) -> Index {
         for cluster in &mut self.clusters {
-            cluster.max_endpoints = limit as usize;
+            cluster.services.limits.max_endpoints = limit as usize;
         }
         self
     }
@@ -127,7 +127,7 @@ impl Index {
         let emptied = ClusterObjects::new(source.policy, from.seed);
         let mut adopted = mem::replace(source, emptied);
         adopted.set_policy(policy);
-        adopted.max_endpoints = self.clusters[id.index()].max_endpoints;
+        adopted.services.limits.max_endpoints = self.clusters[id.index()].services.limits.max_endpoints;
         self.clusters[id.index()] = adopted;
     }
 
@@ -220,7 +220,7 @@ impl Index {
     /// Returns the number of a cluster's unready services that are still served as ready. It is 0 unless most of the
     /// cluster's services became unready at once, which suggests a control plane fault. See [`readiness_losses`].
     pub fn held_readiness(&self, cluster: ClusterId) -> usize {
-        self.clusters[cluster.index()].held_readiness()
+        self.clusters[cluster.index()].services.held_readiness()
     }
 
     /// Returns the size limits that a cluster exceeds, so that some of its objects or endpoints are ignored. A limit is no
@@ -236,12 +236,12 @@ impl Index {
 
     /// Returns all keys for which a cluster has a Service or EndpointSlices, in no particular order.
     pub fn stored_keys(&self, cluster: ClusterId) -> Vec<ServiceKey> {
-        self.clusters[cluster.index()].entries.iter().map(PackedEntry::service_key).collect()
+        self.clusters[cluster.index()].services.entries.iter().map(PackedEntry::service_key).collect()
     }
 
     /// Returns the keys of a cluster's Services in no particular order.
     pub fn services_in(&self, cluster: ClusterId) -> Vec<ServiceKey> {
-        self.clusters[cluster.index()].service_keys().collect()
+        self.clusters[cluster.index()].services.service_keys().collect()
     }
 
     /// Returns the Service and EndpointSlices that a cluster has for a service key.
@@ -349,7 +349,8 @@ impl Index {
 
     /// Returns the number of stored Services and EndpointSlices of a cluster, whether it is synced or not.
     pub fn counts(&self, cluster: ClusterId) -> (usize, usize) {
-        self.clusters[cluster.index()].counts()
+        let services = &self.clusters[cluster.index()].services;
+        (services.service_count(), services.slice_count())
     }
 
     /// Returns the clusters whose initial lists are complete. Only their objects appear in services.

@@ -1,9 +1,10 @@
 //! Objects of a cluster and their updates: the input of the index.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
+use foldhash::quality::FixedState;
 use serde::{Deserialize, Serialize};
 
 use super::kind::ObjectKind;
@@ -44,6 +45,9 @@ pub struct ObjectKey {
     #[serde(with = "text")]
     pub name: Arc<str>,
 }
+
+/// Namespace and name of each object in a list.
+pub(super) type ListedKeys<'a> = HashSet<(&'a [u8], &'a [u8]), FixedState>;
 
 /// Change of a cluster's objects, received from its API server or from manifests.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -40,7 +40,8 @@ pub(super) fn join_keys<'k>(
             };
             let entry_key = EntryKey::new(service_key);
             let entries = visible.iter().enumerate();
-            let entries = entries.filter_map(|(index, (_, state))| Some((index, state.entries.get(&entry_key)?)));
+            let entries =
+                entries.filter_map(|(index, (_, state))| Some((index, state.services.entries.get(&entry_key)?)));
             each(key, joiner.join(service_key, entries));
         }
     }
@@ -50,11 +51,11 @@ pub(super) fn join_keys<'k>(
 fn prefetch_entries(clusters: &[ClusterRef<'_>], keys: &[FederatedKey], hashes: &mut Vec<u64>) {
     hashes.clear();
     for key in keys.iter().filter_map(FederatedKey::as_service).map(EntryKey::new) {
-        hashes.extend(clusters.iter().map(|(_, cluster)| cluster.entries.hash(&key)));
+        hashes.extend(clusters.iter().map(|(_, cluster)| cluster.services.entries.hash(&key)));
     }
     // The hashes are computed first, so that the processor loads many entries at the same time in this tight loop.
     for (hash, (_, cluster)) in hashes.iter().zip(clusters.iter().cycle()) {
-        cluster.entries.prefetch(*hash);
+        cluster.services.entries.prefetch(*hash);
     }
 }
 
@@ -79,16 +80,18 @@ impl<'a> AllServices<'a> {
         fixed: &'a FixedClusters,
     ) -> AllServices<'a> {
         // Reserved at once: growing copies a million entries several times and fragments the heap.
-        let mut entries = Vec::with_capacity(clusters.iter().map(|(_, cluster)| cluster.counts().0).sum());
+        let mut entries =
+            Vec::with_capacity(clusters.iter().map(|(_, cluster)| cluster.services.service_count()).sum());
         for (index, (_, cluster)) in clusters.iter().enumerate() {
-            entries.extend(cluster.entries_with_service().map(|entry| KeyedEntry::new(index, entry)));
+            entries.extend(cluster.services.entries_with_service().map(|entry| KeyedEntry::new(index, entry)));
         }
         sort_by_key(&mut entries);
 
         let imported = clusters.iter().flat_map(|(_, cluster)| cluster.imports.keys());
         let configured = fixed.names.iter().filter_map(FederatedKey::as_service);
-        let without_service =
-            imported.chain(configured).filter(|key| !clusters.iter().any(|(_, cluster)| cluster.has_service(key)));
+        let without_service = imported
+            .chain(configured)
+            .filter(|key| !clusters.iter().any(|(_, cluster)| cluster.services.has_service(key)));
         let imported = sorted_unique_paced(without_service.cloned().collect());
 
         let claimed = clusters.iter().flat_map(|(_, cluster)| cluster.hosts().names());
@@ -206,7 +209,7 @@ impl<'a> ServiceJoiner<'a> {
             let (id, state) = clusters[index];
             let export_created_at = if *has_exports { state.exports.get(key).copied() } else { None };
             if let Some(mut backend) =
-                build_backend(spare, id, &entry.read(), state.readiness_rules(key), export_created_at)
+                build_backend(spare, id, &entry.read(), state.services.readiness_rules(key), export_created_at)
             {
                 backend.exported |= state.policy.honor_service_exports && export_created_at.is_some();
                 service.backends.push(backend);

@@ -305,7 +305,7 @@ impl<'a> BackendBuilder<'a> {
     fn service_backend(&self, route: &Route) -> Option<ClusterBackend> {
         let rule = route.rules.first()?;
         let service = &rule.backends.first()?.service;
-        let mut backend = self.objects.backend(self.id, service)?;
+        let mut backend = self.objects.services.backend(self.id, service)?;
         // The annotation `target` replaces the addresses of the Service's own load balancer.
         if !route.annotations.target.is_empty() {
             let GatewayAddresses { ips, hostnames, is_internal } = route.annotations.target.clone();
@@ -434,7 +434,7 @@ fn leads_to_grpc(path: &Path<'_>, objects: &ClusterObjects) -> bool {
         return false;
     }
     path.rule.backends.iter().all(|backend| match backend.port {
-        Some(BackendPort::Number(port)) => objects.is_grpc_port(&backend.service, port),
+        Some(BackendPort::Number(port)) => objects.services.is_grpc_port(&backend.service, port),
         Some(BackendPort::Name(_)) | None => false,
     })
 }

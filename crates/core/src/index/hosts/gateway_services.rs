@@ -6,7 +6,6 @@ use std::num::NonZeroU16;
 use super::paths::GatewayPort;
 use super::{Address, MAX_GATEWAY_SERVICES, StoredKey};
 use crate::index::cluster::ClusterObjects;
-use crate::index::packed::EntryKey;
 use crate::index::stored::StoredService;
 use crate::model::{
     Condition, Exposure, Gateway, GatewayAddresses, GatewayKey, Port, Protocol, Readiness, Reason, ServiceKey,
@@ -29,12 +28,12 @@ pub(super) struct GatewayService<'a> {
 impl<'a> GatewayService<'a> {
     /// Reads the Service `key` and its readiness from the cluster's objects; `None` if the cluster has no such Service.
     fn read(key: &'a ServiceKey, objects: &'a ClusterObjects) -> Option<GatewayService<'a>> {
-        let entry = objects.entries.read(&EntryKey::new(key));
-        let readiness = entry.readiness(objects.readiness_rules(key));
+        let entry = objects.services.read(key);
+        let readiness = entry.readiness(objects.services.readiness_rules(key));
         Some(GatewayService {
             key,
             stored: entry.service?,
-            has_lost_addresses: objects.has_lost_addresses(key),
+            has_lost_addresses: objects.services.has_lost_addresses(key),
             readiness: if readiness.is_unmanaged { None } else { Some(readiness) },
         })
     }

@@ -358,7 +358,7 @@ impl<'a> Path<'a> {
         // `rule.backends` has only the backends that get requests. The reason must fit none of them.
         self.rule.backends.iter().all(|backend| match reason {
             "BackendNotFound" => {
-                let state = objects.port_state(&backend.service, backend.port.as_ref());
+                let state = objects.services.port_state(&backend.service, backend.port.as_ref());
                 !matches!(state, PortState::MissingService | PortState::MissingPort)
             }
             // Only a reference to another namespace needs a ReferenceGrant.
@@ -434,7 +434,8 @@ impl<'a> Path<'a> {
     /// have fewer ready pods than their annotation `min-ready` requires.
     fn check_backends(&mut self, objects: &ClusterObjects) {
         let fault = backend_fault(self.route, self.rule, objects);
-        let any_below_minimum = self.rule.backends.iter().any(|backend| objects.is_below_minimum(&backend.service));
+        let any_below_minimum =
+            self.rule.backends.iter().any(|backend| objects.services.is_below_minimum(&backend.service));
         let all_below_minimum = any_below_minimum && is_below_minimum(&[self], objects);
         self.profile.add((fault.as_ref().map(|(grade, _)| *grade as u8), any_below_minimum, all_below_minimum));
         if let Some((grade, reason)) = fault {
@@ -486,7 +487,10 @@ pub(super) fn rule_for<'a>(route: &'a Route, host: &HostName) -> &'a RouteRule {
 /// Reports whether the Service of `backend` has a ready endpoint for its port, or has the type ExternalName, whose
 /// endpoints are unknown.
 pub(super) fn may_work(backend: &RouteBackend, objects: &ClusterObjects) -> bool {
-    matches!(objects.port_state(&backend.service, backend.port.as_ref()), PortState::Ready | PortState::Unknown)
+    matches!(
+        objects.services.port_state(&backend.service, backend.port.as_ref()),
+        PortState::Ready | PortState::Unknown
+    )
 }
 
 /// Reports whether the `paths` have too few ready pods: one backend Service has fewer than its annotation `min-ready`
@@ -494,10 +498,11 @@ pub(super) fn may_work(backend: &RouteBackend, objects: &ClusterObjects) -> bool
 /// enough.
 pub(super) fn is_below_minimum(paths: &[&Path<'_>], objects: &ClusterObjects) -> bool {
     let mut backends = paths.iter().flat_map(|path| &path.rule.backends);
-    if !backends.clone().any(|backend| objects.is_below_minimum(&backend.service)) {
+    if !backends.clone().any(|backend| objects.services.is_below_minimum(&backend.service)) {
         return false;
     }
-    let has_enough = backends.any(|backend| !objects.is_below_minimum(&backend.service) && may_work(backend, objects));
+    let has_enough =
+        backends.any(|backend| !objects.services.is_below_minimum(&backend.service) && may_work(backend, objects));
     let has_unknown_backend = paths.iter().any(|path| path.rule.has_unknown_backend);
     !has_enough && !has_unknown_backend
 }
@@ -516,7 +521,7 @@ pub(super) fn backend_fault(route: &Route, rule: &RouteRule, objects: &ClusterOb
     // better grade.
     let mut port_fault = None;
     for RouteBackend { service, port } in &rule.backends {
-        match (objects.port_state(service, port.as_ref()), port.clone()) {
+        match (objects.services.port_state(service, port.as_ref()), port.clone()) {
             (PortState::Ready | PortState::Unknown, _) => return None,
             // Some controllers, such as ingress-nginx, also accept the number of the target port.
             (PortState::MissingPort, Some(port)) => {
