@@ -8,67 +8,75 @@
 //! 1. Pass the events that have arrived, or [`Event::Timeout`] at the [next deadline](Control::next_deadline).
 //! 2. Pass [`Event::Compile`], which writes changed services to the table. A service that several events have changed is
 //!    compiled once. [`Control::pending_work`] reports whether services are left.
+//!
+//! [`Control`] passes each event to the parts that it concerns:
+//!
+//! | module | content |
+//! |---|---|
+//! | `clusters`, `unsynced` | state of whole clusters, and the time limit for their first sync |
+//! | `overrides` | directives, health, waits and load, which modify services on their way to the table |
+//! | `balancer_names`, `own_targets` | addresses of load balancers that only have host names |
+//! | `load_reports` | ServiceLoad and ClusterLoad objects |
+//! | `compilation`, `backlog` | queues of the services whose table entries are outdated |
+//! | `updater` | writes to the table |
+//! | `changes`, `failovers`, `notes`, `limits`, `metrics` | reports for the status page, the history, the log and Prometheus |
 
 mod backlog;
 mod balancer_names;
+mod changes;
 mod clusters;
 mod compilation;
 mod event;
 mod failovers;
+mod limits;
 mod load_reports;
 mod metrics;
 mod notes;
 mod overrides;
 mod own_targets;
 mod unsynced;
+mod updater;
 
 use std::collections::BTreeSet;
-use std::collections::btree_map::Entry;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use tracing::{info, warn};
+use tracing::info;
 
 pub use self::balancer_names::{
     BalancerNameTracker, FamilyResult, Lookup, LookupError, LookupResult, MAX_RESOLVED_ADDRESSES, MIN_LOOKUP_TTL,
     ResolvedAddresses, ResolvedHostnames,
 };
+pub use self::changes::{Change, ChangeKind};
 pub use self::clusters::TrackedCluster;
-use self::clusters::{UNRESPONSIVE_AFTER, is_in_snapshots};
+use self::clusters::{TrackedClusters, is_in_snapshots};
 pub use self::compilation::PendingWork;
 use self::compilation::{Compilation, SERVICES_PER_TURN};
-pub use self::event::{Action, Change, ChangeKind, Event, NewSettings, RestoredCluster};
+pub use self::event::{Action, Event, NewSettings, RestoredCluster};
 use self::failovers::OpenEvent;
+use self::limits::{LimitWarnings, limit_notes};
 use self::load_reports::LoadReportChanges;
 pub use self::metrics::write_metrics;
 pub use self::notes::{Notes, note_sentence};
+use self::overrides::Overrides;
 pub use self::overrides::backend_shedding;
-use self::overrides::{Overrides, service_shedding};
 use self::unsynced::{UnsyncedSources, is_synced};
+use self::updater::TableUpdater;
 use crate::directives::{DirectiveChanges, DirectiveEffect, DirectiveTracker};
 use crate::dns::zonefile::ZoneData;
 use crate::health::{AddressState, HealthEffects, HealthMonitor, SavedHealth, SavedWait, WaitEffects, WaitTracker};
 use crate::index::{
-    ClusterPolicy, Index, IndexChanges, LimitExceeded, MAX_SLICES, Object, ObjectKey, ObjectKind, Requirement,
-    SlicePolicy, Store, Update,
+    ClusterPolicy, Index, IndexChanges, LimitExceeded, Object, ObjectKey, ObjectKind, SlicePolicy, Store, Update,
 };
 use crate::latency::LatencyTracker;
 use crate::load::{LoadSubject, LoadTracker};
 use crate::model::health::{Ballot, ProbedAddress};
-use crate::model::{
-    Category, ClusterBackend, ClusterId, FederatedKey, FederatedService, Health, Label, Moment, Reason, ServiceKey,
-    count_of,
-};
-use crate::pacing::{dedup_paced, paced, sort_paced, sorted_unique_paced, yield_if_due};
-use crate::settings::{ClusterConfig, ClusterScope, Config, ExportRule};
-use crate::table::{GeoMap, MAX_SURVIVING_SERVICES, Publisher};
-
-/// Maximum number of different warnings about clusters or services that exceed a size limit.
-const MAX_LIMIT_WARNINGS: usize = 100;
-/// Maximum number of addresses that one event names in the recent changes. The rest is only counted.
-const MAX_NAMED_ADDRESSES: usize = 10;
+use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, count_of};
+use crate::pacing::yield_if_due;
+use crate::settings::{ClusterConfig, Config, ExportRule};
+use crate::table::{GeoMap, Publisher};
 
 /// State of all clusters, and the only writer of the record table.
 pub struct Control {
@@ -78,8 +86,7 @@ pub struct Control {
     wall_clock: (Timestamp, Moment),
     environment: Environment,
     index: Index,
-    /// State of each configured cluster, by [`ClusterId`].
-    clusters: Vec<TrackedCluster>,
+    clusters: TrackedClusters,
     unsynced: UnsyncedSources,
     overrides: Overrides,
     latency: LatencyTracker,
@@ -87,8 +94,7 @@ pub struct Control {
     publisher: Publisher,
     /// Failovers and recoveries that are not reported yet.
     open_events: Vec<OpenEvent>,
-    /// Size limits that a cluster has exceeded and that were already logged, so that each warning appears once.
-    limit_warnings: BTreeSet<(ClusterId, LimitExceeded)>,
+    limit_warnings: LimitWarnings,
     /// Actions that the current event has caused so far.
     actions: Vec<Action>,
 }
@@ -117,19 +123,19 @@ impl Control {
             wall_clock: (started, Moment::default()),
             environment,
             index: new_index(&config).with_hash_seed(hash_seed),
-            clusters: config.clusters.iter().map(|_| TrackedCluster::default()).collect(),
+            clusters: TrackedClusters::new(&config),
             unsynced: UnsyncedSources::at_start(&config),
             overrides: Overrides::new(&config, &instance, jitter_seed),
             latency: LatencyTracker::new(config.clone()),
             compilation: Compilation::default(),
             publisher,
             open_events: Vec::new(),
-            limit_warnings: BTreeSet::new(),
+            limit_warnings: LimitWarnings::default(),
             actions: Vec::new(),
         };
         // A cluster that exports nothing and only votes is synced from the start.
         for (id, _) in config.clusters_with_ids() {
-            control.publish_sync_state(id);
+            control.clusters.publish_sync_state(id, &control.index, &mut control.publisher);
         }
         // Clusters with `addresses` serve some names without any object.
         control.queue_services(control.index.keys(), None);
@@ -141,9 +147,15 @@ impl Control {
         self.now = now;
         match event {
             Event::ClusterUpdate(cluster, update) => self.apply_update(cluster, update),
-            Event::Contact(cluster, last) => self.check_responsiveness(cluster, last),
+            Event::Contact(cluster, last) => {
+                if let Some(change) =
+                    self.clusters.check_responsiveness(cluster, last, now, &self.index, &mut self.publisher)
+                {
+                    self.actions.push(Action::Notify(change));
+                }
+            }
             Event::HeldReadiness(cluster, count) => {
-                self.clusters[cluster.index()].held_by_peer = count;
+                self.clusters.set_held_by_peer(cluster, count);
                 self.check_held_readiness(cluster);
             }
             Event::Restored(cluster, snapshot) => self.restore(cluster, snapshot),
@@ -198,7 +210,7 @@ impl Control {
             self.index.next_deadline(),
             self.overrides.next_deadline(),
             self.unsynced.next_deadline(),
-            self.next_relist(),
+            self.clusters.next_relist(&self.index),
             self.latency.next_deadline(),
             self.open_events.iter().map(|open| open.closes).min(),
         ];
@@ -213,7 +225,7 @@ impl Control {
         self.overrides.waits.tick(now);
         self.actions.extend(self.overrides.hostnames.tick(self.now).into_iter().map(Action::Resolve));
         self.unsynced.check(self.now, &self.index, &mut self.publisher, &mut self.actions);
-        self.request_relists();
+        self.clusters.request_relists(now, &self.index, self.publisher.config(), &mut self.actions);
     }
 
     /// Calls `update` with the health monitor, unless health checks are off.
@@ -239,7 +251,7 @@ impl Control {
             self.actions.push(Action::WriteBallot(ballot));
         }
         self.save_snapshots(&unsaved_clusters);
-        self.notify_of_verdicts(verdicts);
+        self.actions.extend(Change::of_verdicts(verdicts).into_iter().map(Action::Notify));
         self.queue_services(services.into_iter().collect(), None);
     }
 
@@ -268,21 +280,6 @@ impl Control {
         }
     }
 
-    /// Adds the addresses with new health verdicts to the list of recent changes.
-    fn notify_of_verdicts(&mut self, verdicts: Vec<(ProbedAddress, Health)>) {
-        let kind = ChangeKind::Health;
-        let more = verdicts.len().saturating_sub(MAX_NAMED_ADDRESSES);
-        for (address, health) in verdicts.into_iter().take(MAX_NAMED_ADDRESSES) {
-            let text = format!("{} is {}", address.host_port(), health.label());
-            let change = Change { kind, cluster: Some(address.cluster), service: address.service, text };
-            self.actions.push(Action::Notify(change));
-        }
-        if more > 0 {
-            let text = format!("the health of {} has also changed", count_of(more, "more address"));
-            self.actions.push(Action::Notify(Change { kind, cluster: None, service: None, text }));
-        }
-    }
-
     /// Turns the work that the waits for `returnAfter` have left into ballots, snapshots and rebuilds of table entries.
     fn apply_wait_effects(&mut self) {
         let WaitEffects { names, clusters } = self.overrides.waits.take_effects();
@@ -302,19 +299,6 @@ impl Control {
         reading.checked_add(self.now - read_at).unwrap_or(Timestamp::MAX)
     }
 
-    /// Adds an entry about a cluster to the list of recent changes.
-    fn notify(
-        &mut self,
-        kind: ChangeKind,
-        cluster: ClusterId,
-        service: Option<&FederatedKey>,
-        text: impl Into<String>,
-    ) {
-        let cluster = Some(self.cluster_name(cluster).clone());
-        let service = service.cloned();
-        self.actions.push(Action::Notify(Change { kind, cluster, service, text: text.into() }));
-    }
-
     fn cluster_name(&self, cluster: ClusterId) -> &Label {
         &self.config().cluster(cluster).name
     }
@@ -329,7 +313,7 @@ impl Control {
         }
         if let Update::Reset { objects, .. } = &update {
             self.compilation.trim_memory |= objects.len() > SERVICES_PER_TURN;
-            self.set_listed(cluster, kind);
+            self.clusters.set_listed(cluster, kind, &mut self.publisher);
         }
         match kind.spec().store {
             Store::Index(_) => self.apply_to_index(cluster, update),
@@ -343,11 +327,13 @@ impl Control {
 
     /// Applies a cluster's update to the object index. Readiness changes and mass deletions affect answers at once.
     fn apply_to_index(&mut self, cluster: ClusterId, update: Update) {
-        self.log_service_change(cluster, &update);
+        if let Some(change) = Change::of_update(&update, cluster, self.cluster_name(cluster), &self.index) {
+            self.actions.push(Action::Notify(change));
+        }
         let changes = self.index.apply(cluster, update, self.now);
         self.check_held_readiness(cluster);
-        self.set_surviving_services(cluster, &changes);
-        let changes = self.set_ready(cluster, changes);
+        self.updater().set_surviving_services(cluster, &changes);
+        let changes = self.updater().set_ready(cluster, changes);
         self.queue_changes(changes);
     }
 
@@ -364,7 +350,7 @@ impl Control {
     /// Schedules a rebuild of the table entries that `changes` affects, and warns of an exceeded limit.
     fn queue_changes(&mut self, changes: IndexChanges) {
         if changes.gateways {
-            self.queue_all_sets();
+            self.compilation.queue_all_sets(&self.publisher);
         }
         self.queue_services(self.overrides.target_users.affected_by(&changes), None);
         self.queue_services(changes.services, changes.synced);
@@ -373,32 +359,12 @@ impl Control {
         }
     }
 
-    /// Writes the readiness changes in `changes` directly to the record table. Returns the changes that need a rebuild of
-    /// their table entries instead.
-    ///
-    /// A large number of readiness changes is left to the rebuild, so that other updates do not wait. The same applies
-    /// during a drain, when readiness decides whether answers fall back to a drained cluster, and with
-    /// `returnAfter`, when it starts a wait.
-    fn set_ready(&mut self, cluster: ClusterId, mut changes: IndexChanges) -> IndexChanges {
-        let Overrides { directives, waits, .. } = &self.overrides;
-        if changes.readiness.len() > SERVICES_PER_TURN || directives.has_drains() || waits.is_enabled() {
-            return changes.merge_readiness();
-        }
-        if !changes.readiness.is_empty() {
-            self.queue_services(self.overrides.target_users.affected_by(&changes), None);
-        }
-        for (key, ready) in changes.readiness.drain(..) {
-            self.publisher.set_ready(&key.into(), cluster, ready);
-        }
-        changes
-    }
-
     fn apply_load(&mut self, cluster: ClusterId, update: Update) {
         let limit = self.config().limits.objects_per_cluster as usize;
         let kind = update.kind();
         let LoadReportChanges { changed_subjects, exceeded_limit } =
             self.overrides.load_reports.apply(cluster, update, &mut self.overrides.loads, limit, self.now);
-        self.apply_shedding_changes(changed_subjects);
+        self.updater().apply_shedding_changes(changed_subjects);
         if exceeded_limit {
             self.warn_of_limit(cluster, LimitExceeded::Objects(kind));
         }
@@ -406,35 +372,7 @@ impl Control {
 
     fn tick_loads(&mut self) {
         let changed = self.overrides.loads.tick(self.now);
-        self.apply_shedding_changes(changed);
-    }
-
-    /// Updates the record table after the load of `subjects` has changed how often answers prefer other clusters. A few
-    /// services are updated in place. Many are queued for a rebuild instead, so that other updates do not wait.
-    fn apply_shedding_changes(&mut self, subjects: Vec<LoadSubject>) {
-        let Control { publisher, overrides, index, .. } = self;
-        let is_long = subjects.len() > SERVICES_PER_TURN;
-        let mut services = Vec::new();
-        for subject in subjects {
-            // The load of a Service also applies to the host names that route to it.
-            if let LoadSubject::Service(cluster, FederatedKey::Service(key)) = &subject {
-                services.extend(index.hosts_of_service(*cluster, key).map(FederatedKey::Host));
-            }
-            match subject {
-                LoadSubject::Cluster(cluster) => overrides.publish_cluster(publisher, cluster),
-                // The shedding of a host name also depends on its backend Services.
-                LoadSubject::Service(_, key) if is_long || key.as_host().is_some() => services.push(key),
-                LoadSubject::Service(_, key) => {
-                    publisher.set_service_shedding(&key, |cluster| {
-                        service_shedding(&overrides.loads, &overrides.directives, cluster, &key)
-                    });
-                    yield_if_due();
-                }
-            }
-        }
-        sort_paced(&mut services, Ord::cmp);
-        dedup_paced(&mut services);
-        self.queue_services(services, None);
+        self.updater().apply_shedding_changes(changed);
     }
 
     /// Counts a ballot that was just written. Lists say nothing about the age of ballots, and deleted ones expire.
@@ -445,69 +383,13 @@ impl Control {
         }
     }
 
-    /// Adds a changed Service, route or Gateway to the change log, once its cluster is synced.
-    fn log_service_change(&mut self, cluster: ClusterId, update: &Update) {
-        if !self.index.is_synced(cluster) {
-            return;
-        }
-        match update {
-            Update::Apply(Object::Service(service)) => {
-                self.notify(ChangeKind::Service, cluster, Some(&service.key.clone().into()), "was added or changed");
-            }
-            Update::Delete(ObjectKind::Service, object) => {
-                let key = object.to_service_key().map(FederatedKey::Service);
-                self.notify(ChangeKind::Service, cluster, key.as_ref(), "was deleted");
-            }
-            Update::Apply(object) if object.kind().spec().requirement == Requirement::Hosts => {
-                // Controllers often write parts of the status that Signpost does not use.
-                let kind = object.kind();
-                let key = object.key();
-                if self.index.host_object(cluster, kind, &key).as_ref() != Some(object) {
-                    let text = format!("{} {key} was added or changed", kind.name());
-                    self.notify(ChangeKind::Service, cluster, None, text);
-                }
-            }
-            Update::Delete(kind, key) if self.index.host_object(cluster, *kind, key).is_some() => {
-                self.notify(ChangeKind::Service, cluster, None, format!("{} {key} was deleted", kind.name()));
-            }
-            _ => {}
-        }
-    }
-
-    /// Logs a warning that a cluster or one of its services exceeds a size limit, unless it was logged before.
+    /// Counts that a cluster or one of its services exceeds a size limit, and logs a warning unless it was logged
+    /// before.
     fn warn_of_limit(&mut self, cluster: ClusterId, exceeded: LimitExceeded) {
         self.actions.push(Action::CountExceededLimit(cluster));
+        // A list can exceed several limits, but its changes name only one.
         for exceeded in self.index.exceeded_limits(cluster).chain([exceeded]) {
-            if self.limit_warnings.len() >= MAX_LIMIT_WARNINGS {
-                break;
-            }
-            let is_new = self.limit_warnings.insert((cluster, exceeded.clone()));
-            if !is_new {
-                continue;
-            }
-            let config = self.publisher.config();
-            let name = &config.cluster(cluster).name;
-            let limits = &config.limits;
-            match exceeded {
-                LimitExceeded::Objects(kind) => warn!(
-                    cluster = %name,
-                    kind = kind.label(),
-                    limit = limits.objects_per_cluster,
-                    "limits.objectsPerCluster reached, ignoring further objects"
-                ),
-                LimitExceeded::Endpoints(service) => warn!(
-                    cluster = %name,
-                    %service,
-                    limit = limits.endpoints_per_service,
-                    "limits.endpointsPerService reached, ignoring further endpoints"
-                ),
-                LimitExceeded::Slices(service) => warn!(
-                    cluster = %name,
-                    %service,
-                    limit = MAX_SLICES,
-                    "too many EndpointSlices of one service, ignoring further ones"
-                ),
-            }
+            self.limit_warnings.warn_once(cluster, exceeded, self.publisher.config());
         }
     }
 }
@@ -583,7 +465,7 @@ impl Control {
                 }
                 LoadSubject::Cluster(cluster) => {
                     self.overrides.publish_cluster(&mut self.publisher, cluster);
-                    self.queue_all_sets();
+                    self.compilation.queue_all_sets(&self.publisher);
                 }
             }
         }
@@ -603,23 +485,19 @@ impl Control {
             (false, false, true) => "will soon be drained: answers use the shortest TTL",
             (false, false, false) => "has no active directive",
         };
-        self.notify(ChangeKind::Directive, cluster, service, effect);
+        self.actions.push(Action::Notify(Change {
+            kind: ChangeKind::Directive,
+            cluster: Some(self.cluster_name(cluster).clone()),
+            service: service.cloned(),
+            text: effect.to_owned(),
+        }));
         let service = service.map_or_else(|| "all".to_owned(), ToString::to_string);
         info!(cluster = %self.cluster_name(cluster), %service, effect, "directive effect changed");
     }
 }
 
-/// Tracking of each cluster's state: synced, restored from a snapshot, unresponsive, or missing most of its services.
+/// Changes of a whole cluster that also affect its services.
 impl Control {
-    /// Tells the record table that a cluster is completely loaded, provided that the index has all its objects. Unknown
-    /// names can then get NXDOMAIN, so the cluster's services must already be in the table.
-    fn publish_sync_state(&mut self, cluster: ClusterId) {
-        if self.index.is_synced(cluster) {
-            self.clusters[cluster.index()].is_synced = true;
-            self.publisher.set_synced(cluster);
-        }
-    }
-
     /// Loads a cluster's snapshot, and writes its services to the table. The cluster then counts as synced.
     fn restore(&mut self, cluster: ClusterId, snapshot: RestoredCluster) {
         let RestoredCluster { written, hostnames, objects, overdue, health, waits } = snapshot;
@@ -637,10 +515,7 @@ impl Control {
         let (directives, objects) = objects.into_iter().partition(|object| object.kind() == ObjectKind::Directive);
         // Directives are only used if the source will update them.
         let directives = if kinds.contains(&ObjectKind::Directive) { directives } else { Vec::new() };
-        let state = &mut self.clusters[cluster.index()];
-        state.restored_kinds = kinds;
-        state.snapshot_written = written;
-        self.publisher.set_from_snapshot(cluster, true);
+        self.clusters.set_restored(cluster, kinds, written, &mut self.publisher);
         self.apply_directive(
             cluster,
             Update::Reset { kind: ObjectKind::Directive, objects: directives, keep: Vec::new() },
@@ -654,127 +529,26 @@ impl Control {
         let services = self.overrides.hostnames.restore(hostnames);
         self.queue_services(services, None);
         self.compile_all();
-        self.publish_sync_state(cluster);
+        self.clusters.publish_sync_state(cluster, &self.index, &mut self.publisher);
         self.actions.push(Action::ReportSynced);
         let (services, slices) = self.index.counts(cluster);
         info!(cluster = %self.cluster_name(cluster), services, slices, %written, "restored from snapshot");
     }
 
-    /// Records that all objects of a kind were listed. Once this holds for all kinds, no data from the snapshot is left.
-    fn set_listed(&mut self, cluster: ClusterId, kind: ObjectKind) {
-        let state = &mut self.clusters[cluster.index()];
-        state.has_listed_directives |= kind == ObjectKind::Directive;
-        let is_last = state.restored_kinds == [kind];
-        state.restored_kinds.retain(|restored| *restored != kind);
-        if is_last {
-            self.publisher.set_from_snapshot(cluster, false);
-            info!(cluster = %self.cluster_name(cluster), "all objects listed, data from the snapshot no longer used");
-        }
-    }
-
-    /// Marks a cluster as unresponsive if its API server has sent nothing for 60 s, and clears the mark otherwise.
-    fn check_responsiveness(&mut self, cluster: ClusterId, last_contact: Option<Moment>) {
-        // An unsynced cluster has no state to distrust.
-        let is_unresponsive = self.now >= last_contact.unwrap_or_default() + UNRESPONSIVE_AFTER
-            && self.index.is_synced(cluster)
-            && self.config().cluster(cluster).is_watched();
-        let state = &mut self.clusters[cluster.index()];
-        if state.is_unresponsive == is_unresponsive {
-            return;
-        }
-        state.is_unresponsive = is_unresponsive;
-        self.publisher.set_unresponsive(cluster, is_unresponsive);
-        let name = self.cluster_name(cluster);
-        let change = if is_unresponsive {
-            warn!(cluster = %name, "API server unresponsive for 60 s, preferring equally near clusters");
-            "is unresponsive: equally near clusters are preferred"
-        } else {
-            info!(cluster = %name, "API server responsive again");
-            "is responsive again"
-        };
-        self.notify(ChangeKind::Cluster, cluster, None, change);
-    }
-
-    /// Returns the number of a cluster's unready services that count as ready, according to the index or the cluster's
-    /// peer.
-    fn held_readiness(&self, cluster: ClusterId) -> usize {
-        self.index.held_readiness(cluster).max(self.cluster(cluster).held_by_peer)
-    }
-
     /// Updates the flag that ranks a cluster last in answers because most of its services became unready at once.
     fn check_held_readiness(&mut self, cluster: ClusterId) {
-        let held = self.held_readiness(cluster);
-        let is_unready = held > 0;
-        let state = &mut self.clusters[cluster.index()];
-        if state.is_mass_unready == is_unready {
+        let Some(change) = self.clusters.check_held_readiness(cluster, &self.index, &mut self.publisher) else {
             return;
-        }
-        state.is_mass_unready = is_unready;
-        self.publisher.set_mass_unready(cluster, is_unready);
+        };
         // With `returnAfter`, this state counts as a failure of each name. Only their compilation records that.
         if self.overrides.waits.is_enabled() {
             self.queue_services(self.index.keys(), None);
         }
-        let name = self.cluster_name(cluster);
-        let change = if is_unready {
-            warn!(
-                cluster = %name,
-                services = held,
-                "most services became unready within 60 s, keeping this cluster's addresses in the answers but \
-                 listing them last"
-            );
-            "reports most services as unready at once: its addresses stay in the answers, but are listed last"
-        } else {
-            info!(
-                cluster = %name,
-                "cluster is no longer listed last, and its unready services are omitted from answers again"
-            );
-            "is no longer listed last, and its unready services are omitted from answers again"
-        };
-        self.notify(ChangeKind::Cluster, cluster, None, change);
-    }
-
-    fn next_relist(&self) -> Option<Moment> {
-        self.index.held_deletions().iter().map(|held| self.cluster(held.cluster).next_relist(held)).min()
-    }
-
-    /// Asks clusters to list their objects again, if that is due. The list confirms or cancels postponed mass deletions.
-    fn request_relists(&mut self) {
-        let held_deletions = self.index.held_deletions();
-        // Mass deletions that were confirmed or cancelled need no further list.
-        for (id, state) in (0..).map(ClusterId).zip(&mut self.clusters) {
-            state
-                .last_relists
-                .retain(|kind, _| held_deletions.iter().any(|held| held.cluster == id && held.kind == *kind));
-        }
-        for held in held_deletions {
-            // A mass deletion without an entry is new, and is reported once.
-            if let Entry::Vacant(new) = self.clusters[held.cluster.index()].last_relists.entry(held.kind) {
-                new.insert(self.now);
-                let text = format!(
-                    "deleted most objects at once: {} stay in use until a new list from the API server confirms \
-                     the deletion",
-                    count_of(held.count, held.kind.name())
-                );
-                self.notify(ChangeKind::Cluster, held.cluster, None, text);
-                warn!(
-                    cluster = %self.cluster_name(held.cluster),
-                    kind = held.kind.label(),
-                    held = held.count,
-                    "more than half of the objects deleted within 60 s, still using them until a new list from \
-                     the API server confirms the deletions"
-                );
-            }
-            let state = &mut self.clusters[held.cluster.index()];
-            if self.now >= state.next_relist(&held) {
-                state.last_relists.insert(held.kind, self.now);
-                self.actions.push(Action::Relist(held.cluster));
-            }
-        }
+        self.actions.push(Action::Notify(change));
     }
 }
 
-/// Methods that rebuild (compile) the record table entries of changed services.
+/// Turns in which the record table entries of changed services are rebuilt (compiled), and the work that follows them.
 impl Control {
     /// Returns how urgently changed services need their table entries rebuilt, or `None` if the table is up to date.
     pub fn pending_work(&self) -> Option<PendingWork> {
@@ -782,20 +556,14 @@ impl Control {
     }
 
     /// Schedules a rebuild of the services' table entries. After that, the cluster `synced` is marked as synced.
-    fn queue_services(&mut self, mut services: Vec<FederatedKey>, synced: Option<ClusterId>) {
-        // Candidate sets have a queue of their own.
-        self.compilation.sets.extend(services.extract_if(.., |key| key.set_number().is_some()));
-        if services.len() > SERVICES_PER_TURN {
-            self.publisher.reserve(services.len());
-            self.compilation.backlog.add(services, synced);
-        } else {
-            self.compilation.batch.extend(services);
-            self.compilation.synced_by_batch.extend(synced);
-        }
+    fn queue_services(&mut self, services: Vec<FederatedKey>, synced: Option<ClusterId>) {
+        self.compilation.queue_services(services, synced, &mut self.publisher);
     }
 
-    fn queue_all_sets(&mut self) {
-        self.compilation.sets.extend(self.publisher.sets().map(|set| set.key.clone()));
+    /// Returns the writer of the record table for the current event.
+    fn updater(&mut self) -> TableUpdater<'_> {
+        let Control { compilation, index, overrides, publisher, now, .. } = self;
+        TableUpdater { compilation, index, overrides, publisher, now: *now }
     }
 
     fn compile_all(&mut self) {
@@ -806,24 +574,14 @@ impl Control {
 
     /// Rebuilds the table entries of a limited number of changed services. Small updates go before large ones.
     fn compile_turn(&mut self) {
-        let Compilation { batch, dirty_clusters, .. } = &mut self.compilation;
-        self.actions.extend(std::mem::take(dirty_clusters).into_iter().map(Action::SaveSnapshot));
-        batch.sort();
-        batch.dedup();
-        let services = batch.split_off(batch.len().saturating_sub(SERVICES_PER_TURN));
-        self.compile(&services);
-        for _ in 0..SERVICES_PER_TURN {
-            let Some(set) = self.compilation.sets.pop_first() else { break };
-            self.compile_set(&set);
-        }
+        let dirty_clusters = std::mem::take(&mut self.compilation.dirty_clusters);
+        self.actions.extend(dirty_clusters.into_iter().map(Action::SaveSnapshot));
+        self.updater().compile_batch();
         if !self.compilation.batch.is_empty() || !self.compilation.sets.is_empty() {
             return;
         }
 
-        let services = self.compilation.backlog.next_services(SERVICES_PER_TURN).to_vec();
-        self.compile(&services);
-        let mut synced = std::mem::take(&mut self.compilation.synced_by_batch);
-        synced.extend(self.compilation.backlog.finished());
+        let synced = self.updater().compile_backlog();
         if !synced.is_empty() {
             for cluster in synced {
                 self.finish_sync(cluster);
@@ -841,62 +599,10 @@ impl Control {
         }
     }
 
-    /// Updates the answers for all names of a candidate set by compiling one of them. The other names are queued only
-    /// if the state that each name stores for itself has changed, or if the compiled name has left the set.
-    fn compile_set(&mut self, set: &FederatedKey) {
-        let Some(member) = self.publisher.members(set).next() else { return };
-        self.compile(std::slice::from_ref(&member));
-        let has_left = self.publisher.set_of(&member).is_none_or(|current| current.key != *set);
-        let is_outdated = self.overrides.outdated_sets.remove(set);
-        // `signpost publish` writes one object for each name.
-        if is_outdated || has_left || self.config().is_publishing {
-            let others = paced(self.publisher.members(set)).filter(|name| *name != member);
-            self.queue_services(sorted_unique_paced(others.collect()), None);
-        }
-    }
-
-    /// Writes the current state of services to the table.
-    fn compile(&mut self, services: &[FederatedKey]) {
-        self.index.services(services, |key, service| {
-            let notes = self.overrides.publish(&mut self.publisher, &self.index, key, service, self.now);
-            let new_notes = self.compilation.notes.set(key, notes);
-            if let Some(service) = service {
-                self.compilation.note_log.write(self.publisher.config(), service, &new_notes, self.now);
-            }
-            yield_if_due();
-        });
-        // Compiling a Service records its load annotation. Its host names may have been compiled before, so they follow
-        // again.
-        for (cluster, service) in self.overrides.changed_annotations.drain(..) {
-            self.compilation.batch.extend(self.index.hosts_of_service(cluster, &service).map(FederatedKey::Host));
-        }
-    }
-
-    /// Hides the services that a cluster has lost in a mass deletion, without waiting for their table entries to be
-    /// rebuilt. It gives the table the short list of the cluster's remaining services; answers omit the cluster for all
-    /// others.
-    fn set_surviving_services(&mut self, cluster: ClusterId, changes: &IndexChanges) {
-        let (services, _) = self.index.counts(cluster);
-        // The list cannot contain host names.
-        let is_too_long = services > MAX_SURVIVING_SERVICES || self.index.has_routes(cluster);
-        if changes.services.len() <= SERVICES_PER_TURN || is_too_long {
-            return;
-        }
-        // While exports conflict, a record contains only the winner. The loser may have to replace it now.
-        let conflicts = self.compilation.notes.select(|category| category == Category::ExportConflict);
-        let mut conflicting: Vec<FederatedKey> = conflicts.map(|(key, _)| key.clone()).collect();
-        conflicting.dedup();
-        if conflicting.len() <= SERVICES_PER_TURN {
-            self.compile(&conflicting);
-            self.publisher.set_surviving_services(cluster, Some(self.index.services_in(cluster)));
-            self.compilation.shrunken_clusters.insert(cluster);
-        }
-    }
-
     /// Stops resolving the load balancer hostnames of services that no cluster has any more, as after a cluster's removal.
     fn forget_hostnames(&mut self) {
         // The services of an unsynced cluster may return, and the addresses of their hostnames are still useful.
-        if !self.clusters.iter().all(|cluster| cluster.is_synced) {
+        if !self.clusters.are_all_synced() {
             return;
         }
         let services: Vec<FederatedKey> =
@@ -914,10 +620,10 @@ impl Control {
 
     /// Marks a cluster as synced after its services were compiled, and reports that.
     fn finish_sync(&mut self, cluster: ClusterId) {
-        self.publish_sync_state(cluster);
+        self.clusters.publish_sync_state(cluster, &self.index, &mut self.publisher);
         let (services, slices) = self.index.counts(cluster);
         let text = format!("is synced: {}, {}", count_of(services, "service"), count_of(slices, "EndpointSlice"));
-        self.notify(ChangeKind::Cluster, cluster, None, text);
+        self.actions.push(Action::Notify(Change::of_cluster(self.cluster_name(cluster), text)));
         info!(cluster = %self.cluster_name(cluster), services, slices, "synced");
     }
 }
@@ -935,13 +641,13 @@ impl Control {
         self.actions.retain(|action| !matches!(action, Action::SaveSnapshot(_)));
         self.compilation.dirty_clusters.clear();
         self.actions.extend(config.clusters_with_ids().map(|(id, _)| Action::SaveSnapshot(id)));
-        self.limit_warnings.clear();
+        self.limit_warnings = LimitWarnings::default();
 
         let old = self.config().clone();
         let now = self.now;
         self.unsynced.reconfigure(&config, |name| is_synced(&old, &self.index, name), now);
         let mut index = new_index(&config).with_hash_seed(self.environment.hash_seed);
-        self.clusters = config.clusters_with_ids().map(|(id, _)| self.move_cluster(&config, id, &mut index)).collect();
+        self.clusters.reconfigure(&old, &config, &mut self.index, &mut index, now);
         self.index = index;
         self.overrides.reconfigure(&old, &config, &self.environment.instance, now);
         self.latency.reconfigure(config.clone());
@@ -968,39 +674,6 @@ impl Control {
         }));
     }
 
-    /// Carries a cluster's state over to the new `config`, in which it has this `id`, and returns that state. Its objects
-    /// move to the new `index`, unless `config` excludes some of them; then none move.
-    fn move_cluster(&mut self, config: &Config, id: ClusterId, index: &mut Index) -> TrackedCluster {
-        let old = self.publisher.config();
-        let cluster = config.cluster(id);
-        let mut state = TrackedCluster::default();
-        if let Some((old_id, old_cluster)) = old.find_cluster(&cluster.name) {
-            state = std::mem::take(&mut self.clusters[old_id.index()]);
-            // The source may have changed, for example the address of the API server. Its first list corrects the
-            // differences.
-            if ClusterScope::new(old_cluster).is_within(&ClusterScope::new(cluster)) {
-                index.adopt(id, &mut self.index, old_id);
-                if config.limits.endpoints_per_service < old.limits.endpoints_per_service {
-                    index.remove_excess_endpoints(id, self.now);
-                }
-            } else {
-                state.last_relists.clear();
-            }
-        } else {
-            // Clusters of the first list of Secrets are not late: an earlier process may have answered for them.
-            state.is_late_registration = old.cluster_secrets.as_ref().is_some_and(|secrets| secrets.listed);
-        }
-        state.is_late_registration &= cluster.is_registered();
-        state.is_synced = index.is_synced(id);
-        if cluster.source.peer().is_none() {
-            state.held_by_peer = 0;
-        }
-        state.is_mass_unready = index.held_readiness(id) > 0 || state.held_by_peer > 0;
-        let kinds = cluster.kinds();
-        state.restored_kinds.retain(|kind| state.is_synced && kinds.contains(kind));
-        state
-    }
-
     /// Compiles all services into a new table. Queries use the old one until the new one is complete.
     fn replace_table(&mut self, config: Arc<Config>, zones: &[ZoneData], geo_map: GeoMap) {
         let services = self.index.all_services();
@@ -1013,7 +686,7 @@ impl Control {
                 apply_latency(&self.latency, table);
                 self.unsynced.apply_to(table);
                 table.reserve(services.count());
-                for (cluster, state) in (0..).map(ClusterId).zip(&self.clusters) {
+                for (cluster, state) in self.clusters.iter() {
                     state.apply_to(cluster, table);
                     self.overrides.publish_cluster(table, cluster);
                 }
@@ -1026,7 +699,7 @@ impl Control {
                     self.compilation.notes.set(&service.key, notes);
                 });
             },
-            |id| !self.clusters[id.index()].is_awaited(),
+            |id| !self.clusters.get(id).is_awaited(),
         );
         self.actions.push(Action::Release(retired));
     }
@@ -1050,7 +723,7 @@ impl Control {
         // Compilation finds the loads in annotations.
         self.compile_all();
         let changed = self.overrides.loads.converge(self.now);
-        self.apply_shedding_changes(changed);
+        self.updater().apply_shedding_changes(changed);
         self.compile_all();
     }
 }
@@ -1066,7 +739,7 @@ impl Control {
     }
 
     pub fn cluster(&self, cluster: ClusterId) -> &TrackedCluster {
-        &self.clusters[cluster.index()]
+        self.clusters.get(cluster)
     }
 
     pub fn loads(&self) -> &LoadTracker {
@@ -1126,24 +799,7 @@ impl Control {
 
     /// Returns the current reasons why the state machine ignores or distrusts data of a whole cluster.
     pub fn cluster_notes(&self, cluster: ClusterId) -> Vec<Reason> {
-        let limits = &self.config().limits;
-        let mut reasons = Vec::new();
-        let mut services = Vec::new();
-        for exceeded in self.index.exceeded_limits(cluster) {
-            match exceeded {
-                LimitExceeded::Objects(kind) => {
-                    reasons.push(Reason::TooManyObjects { limit: limits.objects_per_cluster, kinds: kind.plural() });
-                }
-                // One ready endpoint is enough for a Service that is only read as a backend of routes.
-                LimitExceeded::Endpoints(service) if self.is_only_backend(cluster, &service) => {}
-                LimitExceeded::Endpoints(service) => services.push(service),
-                LimitExceeded::Slices(service) => reasons.push(Reason::TooManySlices { service, limit: MAX_SLICES }),
-            }
-        }
-        if !services.is_empty() {
-            reasons.push(Reason::TooManyEndpoints { limit: limits.endpoints_per_service, services });
-        }
-
+        let mut reasons = limit_notes(cluster, &self.index, self.config());
         let omitted_hostnames = self.hostnames().omitted_count(self.cluster_name(cluster));
         if omitted_hostnames > 0 {
             reasons.push(Reason::TooManyLoadBalancerNames(omitted_hostnames));
@@ -1151,24 +807,11 @@ impl Control {
         for held in self.index.held_deletions().into_iter().filter(|held| held.cluster == cluster) {
             reasons.push(Reason::HeldDeletions { count: held.count, kinds: held.kind.plural() });
         }
-        let held_readiness = self.held_readiness(cluster);
+        let held_readiness = self.clusters.held_readiness(cluster, &self.index);
         if held_readiness > 0 {
             reasons.push(Reason::MassUnready(held_readiness));
         }
         reasons
-    }
-
-    /// Reports whether a Service is watched only because routes may point to it. Its endpoints then appear in no answer.
-    fn is_only_backend(&self, cluster: ClusterId, key: &ServiceKey) -> bool {
-        if !self.config().cluster(cluster).hosts {
-            return false;
-        }
-        if self.index.service(&key.clone().into()).is_some_and(|service| service.is_exported()) {
-            return false;
-        }
-        // A Service whose annotations claim a host name has answers of its own.
-        let service = self.index.service_objects(cluster, key).and_then(|objects| objects.service);
-        service.is_none_or(|service| service.route.is_none())
     }
 
     pub fn publisher(&self) -> &Publisher {
@@ -1216,9 +859,9 @@ fn index_policy(cluster: &ClusterConfig) -> ClusterPolicy {
 #[cfg(any(test, feature = "test-support"))]
 impl Control {
     /// Sets the health of an address. It applies to the candidate sets, and to other entries that are built from now on.
-    pub fn assume_health(&mut self, address: IpAddr, health: Health) {
+    pub fn assume_health(&mut self, address: IpAddr, health: crate::model::Health) {
         self.overrides.assumed_health.insert(address, health);
-        self.queue_all_sets();
+        self.compilation.queue_all_sets(&self.publisher);
     }
 
     /// Lists a cluster last in answers, as if most of its services had become unready at once.

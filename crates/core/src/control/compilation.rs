@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::backlog::Backlog;
 use super::notes::{NoteLog, Notes};
 use crate::model::{ClusterId, FederatedKey};
+use crate::table::Publisher;
 
 /// Maximum number of services whose table entries one `Event::Compile` rebuilds from `batch`, and also from `backlog`.
 pub(super) const SERVICES_PER_TURN: usize = 256;
@@ -54,5 +55,28 @@ impl Compilation {
         } else {
             (!backlog.is_empty()).then_some(PendingWork::Cleanup)
         }
+    }
+
+    /// Schedules a rebuild of the services' table entries. After that, the cluster `synced` is marked as synced.
+    pub fn queue_services(
+        &mut self,
+        mut services: Vec<FederatedKey>,
+        synced: Option<ClusterId>,
+        publisher: &mut Publisher,
+    ) {
+        // Candidate sets have a queue of their own.
+        self.sets.extend(services.extract_if(.., |key| key.set_number().is_some()));
+        if services.len() > SERVICES_PER_TURN {
+            publisher.reserve(services.len());
+            self.backlog.add(services, synced);
+        } else {
+            self.batch.extend(services);
+            self.synced_by_batch.extend(synced);
+        }
+    }
+
+    /// Schedules a rebuild of all candidate sets.
+    pub fn queue_all_sets(&mut self, publisher: &Publisher) {
+        self.sets.extend(publisher.sets().map(|set| set.key.clone()));
     }
 }

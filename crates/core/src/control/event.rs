@@ -5,15 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
 
-use super::{Lookup, LookupResult, ResolvedHostnames};
+use super::{Change, Lookup, LookupResult, ResolvedHostnames};
 use crate::dns::zonefile::ZoneData;
 use crate::health::{ProbeUpdate, ProberCommand, SavedHealth, SavedWait};
 use crate::history::TrafficEvent;
 use crate::index::{Object, Update};
 use crate::model::health::Ballot;
-use crate::model::{ClusterId, FederatedKey, Label, Moment, ServiceKey};
+use crate::model::{ClusterId, Moment, ServiceKey};
 use crate::settings::Config;
 use crate::table::{ChangedServices, GeoMap, Retired};
 
@@ -95,26 +94,4 @@ pub struct RestoredCluster {
     pub overdue: Vec<ServiceKey>,
     pub health: Vec<SavedHealth>,
     pub waits: Vec<SavedWait>,
-}
-
-/// Entry in the status page's list of recent changes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
-    pub kind: ChangeKind,
-    /// Affected cluster; `None` if the change concerns this instance.
-    pub cluster: Option<Label>,
-    pub service: Option<FederatedKey>,
-    pub text: String,
-}
-
-/// Category of an entry in the status page's list of recent changes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum ChangeKind {
-    /// Connection to the cluster's API server.
-    Cluster,
-    Service,
-    Health,
-    Directive,
-    Configuration,
 }
