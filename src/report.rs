@@ -59,7 +59,11 @@ impl Inspector<'_> {
     /// Returns the services with these keys, without deleted ones.
     fn services(&self, keys: &[FederatedKey]) -> Vec<FederatedService> {
         let mut services = Vec::with_capacity(keys.len());
-        self.control.index().services(keys, |_, service| services.extend(service.cloned()));
+        self.control.index().services(keys, |_, service| {
+            if let Some(service) = service {
+                services.push(service.clone());
+            }
+        });
         services
     }
 
@@ -143,8 +147,8 @@ pub fn describe_view(rule: ViewRule, config: &Config) -> String {
 
 /// Writes a table whose columns are as wide as their widest cell.
 pub fn columns<const N: usize>(f: &mut fmt::Formatter<'_>, indent: &str, rows: &[[String; N]]) -> fmt::Result {
-    let width = |n: usize| rows.iter().map(|row| row[n].chars().count()).max().unwrap_or(0);
-    let widths: [usize; N] = std::array::from_fn(width);
+    let widths: [usize; N] =
+        std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
     for row in rows {
         let cells: Vec<String> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
         writeln!(f, "{indent}{}", cells.join("  ").trim_end())?;
@@ -154,9 +158,12 @@ pub fn columns<const N: usize>(f: &mut fmt::Formatter<'_>, indent: &str, rows: &
 
 /// Formats a duration in its largest full unit, such as `59 s` or `2 h`.
 pub fn age(seconds: f64) -> String {
-    let units = [(86_400.0, "d"), (3_600.0, "h"), (60.0, "min")];
-    let unit = units.iter().find(|(length, _)| seconds >= *length);
-    unit.map_or_else(|| format!("{seconds:.0} s"), |(length, unit)| format!("{:.0} {unit}", (seconds / length).floor()))
+    for (length, unit) in [(86_400.0, "d"), (3_600.0, "h"), (60.0, "min")] {
+        if seconds >= length {
+            return format!("{:.0} {unit}", (seconds / length).floor());
+        }
+    }
+    format!("{seconds:.0} s")
 }
 
 /// Formats the seconds since the last contact with a cluster, such as `2 s ago` or `never`.

@@ -94,13 +94,17 @@ impl TableClient {
         let client = client(&config, &request, internal_view(&config, &request)?);
         let responder = Responder::new(seed);
         let buffer = vec![0; wire::MAX_TCP_MESSAGE];
-        let name = |name| find_cluster(&config, name).map(|id| config.cluster(id).name.clone());
-        let failed = request.failed_clusters().map(name).collect::<Result<_, _>>()?;
+        let mut failed = Vec::new();
+        for name in request.failed_clusters() {
+            let id = find_cluster(&config, name)?;
+            failed.push(config.cluster(id).name.clone());
+        }
         Ok(TableClient { config, client, request, failed, reader, responder, buffer })
     }
 
     pub fn set_question(&mut self, name: &str, rtype: &str) -> &mut TableClient {
-        (self.request.name, self.request.rtype) = (name.to_owned(), rtype.to_owned());
+        self.request.name = name.to_owned();
+        self.request.rtype = rtype.to_owned();
         self
     }
 
@@ -110,8 +114,9 @@ impl TableClient {
         let TableClient { failed, reader, client, responder, buffer, .. } = self;
         let mut question = wire::Question::new();
         let mut header = wire::RequestHeader::default();
-        let is_query = wire::parse(&octets, &mut question, &mut header);
-        let subnet = is_query.ok().and_then(|()| header.edns?.subnet?.address());
+        let parsed = wire::parse(&octets, &mut question, &mut header);
+        let subnet = parsed.ok().and_then(|()| header.edns?.subnet?.address());
+
         let (reply, result) = reader.with_failed(failed, |table| {
             let view = table.view(client.policy.view, &client.address, subnet.is_some());
             let subnet = subnet.filter(|_| client.policy.client_subnet);
@@ -142,10 +147,10 @@ fn find_cluster(config: &Config, name: &str) -> Result<ClusterId, ExplainError> 
 fn internal_view(config: &Config, request: &ExplainRequest) -> Result<Option<ClusterId>, ExplainError> {
     let Some(name) = &request.cluster else { return Ok(None) };
     let id = find_cluster(config, name)?;
-    match config.views().contains(&View::Internal(id)) {
-        true => Ok(Some(id)),
-        false => Err(ExplainError::NoView(config.cluster(id).name.to_string())),
+    if !config.views().contains(&View::Internal(id)) {
+        return Err(ExplainError::NoView(config.cluster(id).name.to_string()));
     }
+    Ok(Some(id))
 }
 
 /// Builds the simulated client for an explained query: its address, and the policy of a listener that would serve it. With
@@ -153,15 +158,18 @@ fn internal_view(config: &Config, request: &ExplainRequest) -> Result<Option<Clu
 ///
 /// Without `cluster`, the policy comes from a listener with the view `external`, or else from one with `bySource`.
 fn client(config: &Config, request: &ExplainRequest, cluster: Option<ClusterId>) -> Client {
-    let fixed = |view| config.listeners.iter().map(|l| l.policy).find(|p| p.view == ViewRule::Fixed(view));
-    let by_source = || config.listeners.iter().map(|l| l.policy).find(|p| p.view == ViewRule::BySource);
+    let external = ViewRule::Fixed(View::External);
     let policy = match cluster {
         Some(id) => ListenerPolicy::from(ViewRule::Fixed(View::Internal(id))),
-        None => {
-            let external = fixed(View::External).or_else(by_source);
-            external.unwrap_or_else(|| ViewRule::Fixed(View::External).into())
-        }
+        None => listener_policy(config, external)
+            .or_else(|| listener_policy(config, ViewRule::BySource))
+            .unwrap_or_else(|| ListenerPolicy::from(external)),
     };
     let address = request.client.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
     Client { address, policy, transport: Transport::Tcp, keepalive: 0 }
+}
+
+/// Returns the policy of the first listener with this view.
+fn listener_policy(config: &Config, view: ViewRule) -> Option<ListenerPolicy> {
+    config.listeners.iter().map(|listener| listener.policy).find(|policy| policy.view == view)
 }

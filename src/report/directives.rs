@@ -127,13 +127,21 @@ impl fmt::Display for DirectiveStatus {
                 write!(f, " {word} {time}")?;
             }
         }
-        // Both are free text from an operator. Keep them short and on one line.
-        let [author, reason] = [author, reason].map(|text| clip(&text.replace(char::is_control, " "), 200));
+        let author = short_line(author);
         if !author.is_empty() {
             write!(f, " by {author}")?;
         }
-        if reason.is_empty() { Ok(()) } else { write!(f, " ({reason})") }
+        let reason = short_line(reason);
+        if !reason.is_empty() {
+            write!(f, " ({reason})")?;
+        }
+        Ok(())
     }
+}
+
+/// Shortens free text from an operator, and puts it on one line.
+fn short_line(text: &str) -> String {
+    clip(&text.replace(char::is_control, " "), 200)
 }
 
 impl ClusterDirectives {
@@ -141,13 +149,18 @@ impl ClusterDirectives {
         let config = state.control.config();
         let now = state.now;
         let clusters = strings(config.cluster_names());
-        let uids = config.clusters.iter().zip(&state.sources);
-        let uids = uids.filter_map(|(cluster, source)| Some((cluster.name.to_string(), source.cluster_uid()?)));
-        let uids = uids.collect();
+        let mut uids = BTreeMap::new();
+        for (cluster, source) in config.clusters.iter().zip(&state.sources) {
+            if let Some(uid) = source.cluster_uid() {
+                uids.insert(cluster.name.to_string(), uid);
+            }
+        }
+
         let name = Label::parse(&request.cluster).ok();
         let Some((id, cluster)) = name.and_then(|name| config.find_cluster(&name)) else {
             return ClusterDirectives { clusters, uids, ..ClusterDirectives::default() };
         };
+
         let service = request.service.as_ref().and_then(|service| service.parse().ok());
         let directives = state.control.directives().tracked(now).into_iter().filter(|tracked| tracked.cluster == id);
         let directives = directives.map(|tracked| NamedDirective {
@@ -175,27 +188,26 @@ impl ClusterDirectives {
 fn lagging_voters(state: &Inspector<'_>, cluster: ClusterId) -> Vec<String> {
     let config = state.control.config();
     let digest = state.control.directives().digest(cluster);
-    let Some(health) = state.control.health().filter(|_| config.has_peers()) else { return Vec::new() };
-    let has_weight = |name| config.find_cluster(name).is_some_and(|(_, voter)| voter.weight > 0);
-    let voters = health.voters();
-    let awaited =
-        voters.iter().filter(|voter| voter.ballots > 0 || has_weight(&voter.cluster)).map(|voter| &voter.cluster);
-    strings(awaited.filter(|voter| !health.confirms_directives(voter, &config.cluster(cluster).name, digest)))
+    let Some(health) = state.control.health() else { return Vec::new() };
+    if !config.has_peers() {
+        return Vec::new();
+    }
+    let mut lagging = Vec::new();
+    for voter in health.voters() {
+        let has_weight = config.find_cluster(&voter.cluster).is_some_and(|(_, settings)| settings.weight > 0);
+        let is_awaited = voter.ballots > 0 || has_weight;
+        if is_awaited && !health.confirms_directives(&voter.cluster, &config.cluster(cluster).name, digest) {
+            lagging.push(voter.cluster.to_string());
+        }
+    }
+    lagging
 }
 
 fn service_target(state: &Inspector<'_>, cluster: ClusterId, key: &FederatedKey) -> ServiceTarget {
-    let config = state.control.config();
     let directives = state.control.directives();
     let mut target = ServiceTarget::default();
     if let Some(service) = state.control.index().service(key) {
-        let is_affected = |backend: &&ClusterBackend| match key {
-            FederatedKey::Service(key) => {
-                (lists_services(config) && backend.is_exported_anywhere())
-                    || is_behind_host(state, backend.cluster, key)
-            }
-            FederatedKey::Host(_) => true,
-        };
-        let affected = service.backends.iter().filter(is_affected);
+        let affected = service.backends.iter().filter(|backend| is_affected(state, key, backend));
         target.exported_by = affected.map(|backend| state.cluster_name(backend.cluster)).collect();
         target.fails_open = directives.service_effect(cluster, key).drained && directives.drains_all_backends(&service);
         target.ignored_claims = strings(service.notes.iter().filter(|note| note.cluster == Some(cluster)));
@@ -209,13 +221,28 @@ fn service_target(state: &Inspector<'_>, cluster: ClusterId, key: &FederatedKey)
     target
 }
 
-/// Reports whether some host name routes only to the Service `key` in `cluster`. Directives for that Service then also
-/// apply to the host name.
-fn is_behind_host(state: &Inspector<'_>, cluster: ClusterId, key: &ServiceKey) -> bool {
+/// Reports whether a directive for `key` would change answers in the cluster of `backend`.
+fn is_affected(state: &Inspector<'_>, key: &FederatedKey, backend: &ClusterBackend) -> bool {
+    match key {
+        FederatedKey::Service(key) => {
+            let is_published = lists_services(state.control.config()) && backend.is_exported_anywhere();
+            is_published || hosts_with_only_backend(state, backend.cluster, key).next().is_some()
+        }
+        FederatedKey::Host(_) => true,
+    }
+}
+
+/// Returns the host names that lead only to the Service `key` in `cluster`. Directives for that Service also apply to them.
+pub(super) fn hosts_with_only_backend(
+    state: &Inspector<'_>,
+    cluster: ClusterId,
+    key: &ServiceKey,
+) -> impl Iterator<Item = FederatedKey> {
     let index = state.control.index();
-    let hosts = index.hosts_of_service(cluster, key).filter_map(|host| index.service(&host.into()));
-    let mut backends = hosts.flat_map(|host| host.backends).filter(|backend| backend.cluster == cluster);
-    backends.any(|backend| matches!(backend.routed_services(), [only] if only == key))
+    index.hosts_of_service(cluster, key).map(FederatedKey::Host).filter(move |host| {
+        let mut backends = index.service(host).into_iter().flat_map(|service| service.backends);
+        backends.any(|backend| backend.cluster == cluster && backend.routed_services() == std::slice::from_ref(key))
+    })
 }
 
 /// Returns names to suggest for the unknown service `key`: the exported services in the same namespace. If there are none,
@@ -224,14 +251,14 @@ fn other_services(state: &Inspector<'_>, key: &ServiceKey) -> Vec<String> {
     let mut names = BTreeSet::new();
     let mut namespaces = BTreeSet::new();
     state.control.index().all_services().for_each(|service| {
-        if let Some(other) =
-            service.key.as_service().filter(|_| service.backends.iter().any(ClusterBackend::is_exported_anywhere))
-        {
-            if other.namespace == key.namespace {
-                names.insert(other.to_string());
-            }
-            namespaces.insert(other.namespace.to_string());
+        let Some(found) = service.key.as_service() else { return };
+        if !service.backends.iter().any(ClusterBackend::is_exported_anywhere) {
+            return;
         }
+        if found.namespace == key.namespace {
+            names.insert(found.to_string());
+        }
+        namespaces.insert(found.namespace.to_string());
     });
     let names = if names.is_empty() { namespaces } else { names };
     names.into_iter().take(MAX_ALTERNATIVES).collect()
@@ -241,7 +268,7 @@ fn other_services(state: &Inspector<'_>, key: &ServiceKey) -> Vec<String> {
 fn other_hosts(state: &Inspector<'_>, host: &HostName) -> Vec<String> {
     let mut keys = service_keys(state, ServiceScope::Exported);
     keys.retain(|key| key.as_host().is_some());
-    keys.sort_by_key(|key| !key.as_host().is_some_and(|other| other.covers(host)));
+    keys.sort_by_key(|key| !key.as_host().is_some_and(|served| served.covers(host)));
     keys.truncate(MAX_ALTERNATIVES);
     let served = state.services(&keys).into_iter().filter(|service| !service.backends.is_empty());
     served.map(|service| service.key.to_string()).collect()

@@ -24,11 +24,12 @@ use signpost_core::model::{
 };
 use signpost_core::settings::{Config, Schema};
 use signpost_core::table::TableReader;
+use tokio::sync::OwnedSemaphorePermit;
 
-use super::client::{ExplainError, ExplainRequest, TableClient, TableQuery, random_seed};
+use super::client::{ExplainError, ExplainRequest, TableClient, random_seed};
 use super::message::{self, record_text};
 use super::services::{ServiceScope, service_keys};
-use super::{ReportSources, SERVICES_PER_REQUEST};
+use super::{InspectorClient, ReportSources, SERVICES_PER_REQUEST};
 
 /// Record of a private type (RFC 6895 section 3.1) without data. It keeps a name without other records in
 /// existence, so that a server that loads the file answers NODATA and not NXDOMAIN.
@@ -72,22 +73,42 @@ pub async fn stream(
     // The permit moves with the export, so that it also stays with a computation whose client has gone.
     let (begun, permit) = compute(move || (Dump::begin(&active.config, reader, &active.zones, &request), permit)).await;
     let (dump, head) = begun?;
-    let rest = stream::unfold(Some((dump, permit, None)), move |running| {
-        let inspector = sources.inspector.clone();
-        async move {
-            let (mut dump, permit, mut keys) = running?;
-            if keys.is_none() && dump.has_services() {
-                keys = Some(inspector.inspect(|state| service_keys(state, ServiceScope::Exported)).await?.into_iter());
-            }
-            let next: Vec<FederatedKey> = keys.iter_mut().flatten().take(SERVICES_PER_REQUEST).collect();
-            if next.is_empty() {
-                return Some((compute(move || (dump.end(), permit).0).await, None));
-            }
-            let services = inspector.inspect(move |state| state.services(&next)).await?;
-            Some(compute(move || (dump.services(&services), Some((dump, permit, keys)))).await)
-        }
-    });
+    let export = RunningExport { dump, inspector: sources.inspector.clone(), keys: None, permit };
+    let rest = stream::unfold(Some(export), |export| async move { export?.next_part().await });
     Ok(stream::iter([head]).chain(rest).map(Ok))
+}
+
+/// Export of the running server between two parts of the zone file.
+struct RunningExport {
+    dump: Dump,
+    inspector: InspectorClient,
+    /// Services that are not written yet. `None`: they are not listed yet, or the zone has no services.
+    keys: Option<std::vec::IntoIter<FederatedKey>>,
+    permit: OwnedSemaphorePermit,
+}
+
+impl RunningExport {
+    /// Returns the next part of the zone file, and the export unless that part is the last. Returns `None` if the driver has
+    /// ended.
+    async fn next_part(mut self) -> Option<(String, Option<RunningExport>)> {
+        if self.keys.is_none() && self.dump.has_services() {
+            let keys = self.inspector.inspect(|state| service_keys(state, ServiceScope::Exported)).await?;
+            self.keys = Some(keys.into_iter());
+        }
+        let batch: Vec<FederatedKey> = self.keys.iter_mut().flatten().take(SERVICES_PER_REQUEST).collect();
+        if batch.is_empty() {
+            return Some((compute(move || self.end()).await, None));
+        }
+        let services = self.inspector.inspect(move |state| state.services(&batch)).await?;
+        Some(compute(move || (self.dump.services(&services), Some(self))).await)
+    }
+
+    /// Returns the last part of the zone file, and then permits the next dump.
+    fn end(self) -> String {
+        let last_part = self.dump.end();
+        drop(self.permit);
+        last_part
+    }
 }
 
 /// Export in progress: [`begin`](Dump::begin), then the services sorted by key, then [`end`](Dump::end).
@@ -118,8 +139,7 @@ impl Dump {
         request: &DumpRequest,
     ) -> Result<(Dump, String), DumpError> {
         let name = request.zone.strip_suffix('.').unwrap_or(&request.zone).to_ascii_lowercase();
-        let is_requested = |zone: &ZoneData| zone.apex.to_string().trim_end_matches('.') == name;
-        let Some(index) = zones.iter().position(is_requested) else {
+        let Some(index) = zones.iter().position(|zone| zone.apex.to_string().trim_end_matches('.') == name) else {
             let known = config.zones.iter().map(|zone| zone.name.to_string()).collect::<Vec<_>>().join(", ");
             return Err(DumpError::Zone { zone: request.zone.clone(), known });
         };
@@ -133,11 +153,8 @@ impl Dump {
             without: None,
         };
         let client = TableClient::new(config.clone(), reader, template, random_seed()?)?;
-        let view = request.cluster.as_ref().map_or("external".to_owned(), |cluster| format!("internal to {cluster}"));
-        let from = [request.client.map(|client| client.to_string()), request.subnet.map(|subnet| subnet.to_string())];
-        let from: Vec<String> = from.into_iter().flatten().collect();
-        let from = if from.is_empty() { String::new() } else { format!(", as seen from {}", from.join(" and ")) };
-        let mut out = format!("; {}, view {view}{from}\n", data.apex);
+
+        let mut out = heading(&data.apex, request);
         let mut sets: Vec<(&Name, &RrSet)> =
             data.sets.iter().flat_map(|(owner, sets)| sets.iter().map(move |set| (owner, set))).collect();
         // Some servers require the SOA record to be the first one.
@@ -145,10 +162,12 @@ impl Dump {
         for (owner, set) in sets {
             write_set(&mut out, owner, set);
         }
+
         let zone = &config.zones[index];
-        let types = |sets: &[RrSet]| sets.iter().map(|set| set.rtype).collect();
-        let static_types: BTreeMap<_, _> =
-            data.sets.iter().map(|(owner, sets)| (owner.to_string(), types(sets))).collect();
+        let mut static_types: BTreeMap<String, Vec<u16>> = BTreeMap::new();
+        for (owner, sets) in &data.sets {
+            static_types.insert(owner.to_string(), sets.iter().map(|set| set.rtype).collect());
+        }
         let mut dump = Dump {
             client,
             apex: data.apex.clone(),
@@ -164,6 +183,7 @@ impl Dump {
             names: static_types.len() as u64,
             static_types,
         };
+
         for owner in data.sets.keys() {
             dump.write_challenges(&mut out, &owner.to_string());
         }
@@ -211,16 +231,18 @@ impl Dump {
     /// Finishes the current namespace. If its DNS name exists but no service below it was written, this writes a
     /// placeholder record. Otherwise, a server that loads the file would answer NXDOMAIN for the name (RFC 8020).
     fn end_namespace(&mut self, out: &mut String) {
-        if let (Some((namespace, false)), Some(suffix)) = (self.namespace.take(), &self.suffix) {
-            let owner = format!("{namespace}.{suffix}");
-            let is_covered = self.has_wildcards && !self.is_service_name(&owner);
-            if !self.static_types.contains_key(&owner)
-                && !is_covered
-                && self.query(&owner, "A").is_ok_and(|answer| exists(&answer))
-            {
-                self.write_placeholder(out, &owner);
-                self.write_challenges(out, &owner);
-            }
+        let Some((namespace, has_services)) = self.namespace.take() else { return };
+        let Some(suffix) = &self.suffix else { return };
+        if has_services {
+            return;
+        }
+        let owner = format!("{namespace}.{suffix}");
+        if self.is_left_to_wildcards(&owner) || self.static_types.contains_key(&owner) {
+            return;
+        }
+        if self.query(&owner, "A").is_ok_and(|answer| exists(&answer)) {
+            self.write_placeholder(out, &owner);
+            self.write_challenges(out, &owner);
         }
     }
 
@@ -234,17 +256,12 @@ impl Dump {
             *has_services = true;
         }
         self.write_bindings(out, owner, service);
-        let ports = service
-            .backends
-            .iter()
-            .flat_map(|backend| backend.ports.iter().chain(backend.pods.iter().flat_map(|pod| pod.ports.iter())));
-        let import_ports = service.imports.iter().flat_map(|(_, import)| &import.ports);
-        let port_names = ports
-            .chain(import_ports)
-            .filter_map(|port| Some(format!("_{}.{}.{owner}", port.name.as_ref()?, port.protocol.label())));
+
+        // Collect the names of clusters and pods, from the targets of SRV records and from the backends.
         let mut hosts = BTreeSet::new();
-        for port_name in port_names.collect::<BTreeSet<String>>() {
-            hosts.extend(self.write_service_name(out, &port_name, ServiceName::Port).unwrap_or_default());
+        for port_name in port_names(owner, service) {
+            let targets = self.write_service_name(out, &port_name, ServiceName::Port);
+            hosts.extend(targets.unwrap_or_default());
         }
         for backend in &service.backends {
             let cluster = &self.client.config.cluster(backend.cluster).name;
@@ -260,9 +277,10 @@ impl Dump {
     /// Writes the records at `owner`, a service-derived name of the given `kind`, and returns the targets of its SRV
     /// records. Returns `None` if the name does not exist or is only answered by a wildcard, which the dump already has.
     fn write_service_name(&mut self, out: &mut String, owner: &str, kind: ServiceName) -> Option<BTreeSet<String>> {
-        let types = ServiceRecordType::at(kind).map(ServiceRecordType::mnemonic);
-        let is_covered = self.has_wildcards && !self.is_service_name(owner);
-        if is_covered { None } else { self.write_name(out, owner, types) }
+        if self.is_left_to_wildcards(owner) {
+            return None;
+        }
+        self.write_name(out, owner, ServiceRecordType::at(kind).map(ServiceRecordType::mnemonic))
     }
 
     fn write_placeholder(&mut self, out: &mut String, owner: &str) {
@@ -281,41 +299,46 @@ impl Dump {
         let mut hosts = BTreeSet::new();
         let mut has_name = false;
         let mut has_alias = false;
-        let before = out.len();
+        let length_before = out.len();
         let static_types = self.static_types.get(owner).cloned();
         for rtype in types {
+            let answer = match self.query(owner, rtype) {
+                Ok(answer) => answer,
+                Err(error) => {
+                    let _ = writeln!(out, "; {owner} {rtype}: {error}");
+                    continue;
+                }
+            };
+            let records: Vec<&Record> = answer.answers.iter().filter(|record| is_at(record, owner)).collect();
+            has_alias |= records.iter().any(|record| matches!(record.data, RData::CNAME(_)));
+            has_name |= exists(&answer);
+            // A CNAME must be the only record at its name, and each query may return that of another cluster.
+            if has_alias && (out.len() > length_before || static_types.is_some()) {
+                break;
+            }
+
             let is_static =
                 static_types.as_ref().zip(type_number(rtype)).is_some_and(|(types, number)| types.contains(&number));
-            match self.query(owner, rtype) {
-                Ok(answer) => {
-                    // A CNAME must be the only record at its name, and each query may return that of another
-                    // cluster.
-                    let records = || answer.answers.iter().filter(|record| is_at(record, owner));
-                    has_alias |= records().any(|record| matches!(record.data, RData::CNAME(_)));
-                    has_name |= exists(&answer);
-                    if has_alias && (out.len() > before || static_types.is_some()) {
-                        break;
-                    }
-                    for record in records() {
-                        if !is_static {
-                            let _ = writeln!(out, "{}", record_text(record));
-                        }
-                        if let RData::SRV(srv) = &record.data {
-                            hosts.insert(srv.target.to_string());
-                        }
-                    }
-                    if answer.metadata.response_code == ResponseCode::ServFail {
-                        let _ = writeln!(out, "; {owner} {rtype}: SERVFAIL, a cluster that may have it is not synced");
-                    }
+            for record in records {
+                if !is_static {
+                    let _ = writeln!(out, "{}", record_text(record));
                 }
-                Err(error) => drop(writeln!(out, "; {owner} {rtype}: {error}")),
+                if let RData::SRV(srv) = &record.data {
+                    hosts.insert(srv.target.to_string());
+                }
+            }
+            if answer.metadata.response_code == ResponseCode::ServFail {
+                let _ = writeln!(out, "; {owner} {rtype}: SERVFAIL, a cluster that may have it is not synced");
             }
         }
-        match static_types {
-            Some(_) => {}
-            None if out.len() > before => self.names += 1,
-            None if has_name => self.write_placeholder(out, owner),
-            None => {}
+
+        // A name of the configured zone file is counted already, and needs no placeholder.
+        if static_types.is_none() {
+            if out.len() > length_before {
+                self.names += 1;
+            } else if has_name {
+                self.write_placeholder(out, owner);
+            }
         }
         if has_name {
             self.write_challenges(out, owner);
@@ -325,9 +348,11 @@ impl Dump {
 
     /// Writes the records of a host name, unless it belongs to another zone.
     fn write_host(&mut self, out: &mut String, host: &HostName, service: &FederatedService) {
-        let zone =
-            self.client.config.host_zone(host).filter(|zone| zone.name == self.apex && !service.backends.is_empty());
-        let Some(owner) = zone.and_then(|zone| zone.owner_of(host)).map(|owner| owner.to_string()) else { return };
+        let Some(zone) = self.client.config.host_zone(host) else { return };
+        if zone.name != self.apex || service.backends.is_empty() {
+            return;
+        }
+        let Some(owner) = zone.owner_of(host).map(|owner| owner.to_string()) else { return };
         if self.write_service_name(out, &owner, ServiceName::Host).is_none() {
             return;
         }
@@ -352,35 +377,72 @@ impl Dump {
     fn write_challenges(&mut self, out: &mut String, owner: &str) {
         let Some(challenged) = &mut self.challenged_names else { return };
         let apex = self.apex.to_string();
-        let names =
-            successors(Some(owner), |name| name.split_once('.').filter(|_| *name != apex).map(|(_, parent)| parent));
-        let names: Vec<&str> = names.take_while(|name| challenged.insert((*name).to_owned())).collect();
+        let mut names = Vec::new();
+        for name in successors(Some(owner), |name| Some(name.split_once('.')?.1)) {
+            // If a name is written already, so are its ancestors.
+            if !challenged.insert(name.to_owned()) {
+                break;
+            }
+            names.push(name);
+            if name == apex {
+                break;
+            }
+        }
+
         for name in names.into_iter().filter(|name| !name.starts_with("*.")) {
             let alias = format!("_acme-challenge.{name}");
             if self.static_types.contains_key(&alias) {
                 continue;
             }
-            let records = self.query(&alias, "CNAME").into_iter().flat_map(|answer| answer.answers);
+            let Ok(answer) = self.query(&alias, "CNAME") else { continue };
             // The alias that a DNAME synthesizes comes after the DNAME, and must not be in the file.
-            for record in records.take(1).filter(|record| is_at(record, &alias)) {
+            if let Some(record) = answer.answers.first()
+                && is_at(record, &alias)
+            {
                 self.names += 1;
-                let _ = writeln!(out, "{}", record_text(&record));
+                let _ = writeln!(out, "{}", record_text(record));
             }
         }
     }
 
     fn query(&mut self, name: &str, rtype: &str) -> Result<Message, ExplainError> {
-        Ok(self.client.set_question(name, rtype).query(|_| ())?.0)
+        let (answer, ()) = self.client.set_question(name, rtype).query(|_| ())?;
+        Ok(answer)
     }
 
-    /// Reports whether the name exists in the client's view because of a service. Otherwise, a wildcard of the zone
-    /// file may answer queries for it.
-    fn is_service_name(&mut self, name: &str) -> bool {
-        let check = |TableQuery { table, question, zone, context, .. }: TableQuery<'_>| {
-            zone.is_some_and(|zone| has_service_name(table, question, zone, context))
-        };
-        self.client.set_question(name, "A").query(check).is_ok_and(|(_, is_service_name)| is_service_name)
+    /// Reports whether the zone file has wildcards, and no service makes `name` exist in the client's view. An answer for
+    /// the name can then only come from the zone file.
+    fn is_left_to_wildcards(&mut self, name: &str) -> bool {
+        if !self.has_wildcards {
+            return false;
+        }
+        let result = self.client.set_question(name, "A").query(|query| {
+            query.zone.is_some_and(|zone| has_service_name(query.table, query.question, zone, query.context))
+        });
+        !result.is_ok_and(|(_, is_service_name)| is_service_name)
     }
+}
+
+/// Returns the first line of the zone file, which names the zone and the client.
+fn heading(apex: &Name, request: &DumpRequest) -> String {
+    let view = request.cluster.as_ref().map_or("external".to_owned(), |cluster| format!("internal to {cluster}"));
+    let from = match (request.client, request.subnet) {
+        (Some(client), Some(subnet)) => format!(", as seen from {client} and {subnet}"),
+        (Some(client), None) => format!(", as seen from {client}"),
+        (None, Some(subnet)) => format!(", as seen from {subnet}"),
+        (None, None) => String::new(),
+    };
+    format!("; {apex}, view {view}{from}\n")
+}
+
+/// Returns the names of a service's SRV records, such as `_http._tcp.OWNER`. Ports without a name have none.
+fn port_names(owner: &str, service: &FederatedService) -> BTreeSet<String> {
+    let backend_ports = service.backends.iter().flat_map(|backend| backend.ports.iter());
+    let pods = service.backends.iter().flat_map(|backend| backend.pods.iter());
+    let pod_ports = pods.flat_map(|pod| pod.ports.iter());
+    let import_ports = service.imports.iter().flat_map(|(_, import)| &import.ports);
+    let ports = backend_ports.chain(pod_ports).chain(import_ports);
+    ports.filter_map(|port| Some(format!("_{}.{}.{owner}", port.name.as_ref()?, port.protocol.label()))).collect()
 }
 
 /// Reports whether the zone has the queried name, with or without records of the type.
@@ -394,11 +456,17 @@ fn is_at(record: &Record, owner: &str) -> bool {
 
 /// Returns the prefixes, such as `_8443._https`, under which a service has HTTPS or SVCB records (RFC 9460 2.3 and 9.1).
 fn binding_prefixes(service: &FederatedService) -> BTreeSet<String> {
-    let prefix = |ServiceBinding { scheme, port, .. }: &ServiceBinding| match scheme.as_str() {
-        HTTPS_SCHEME => (*port != HTTPS_PORT).then(|| format!("_{port}._{scheme}")),
+    service.backends.iter().flat_map(|backend| &backend.bindings).filter_map(binding_prefix).collect()
+}
+
+/// Returns `None` for HTTPS on port 443, whose records are at the service's own name.
+fn binding_prefix(binding: &ServiceBinding) -> Option<String> {
+    let ServiceBinding { scheme, port, .. } = binding;
+    match scheme.as_str() {
+        HTTPS_SCHEME if *port == HTTPS_PORT => None,
+        HTTPS_SCHEME => Some(format!("_{port}._{scheme}")),
         _ => Some(format!("_{scheme}")),
-    };
-    service.backends.iter().flat_map(|backend| &backend.bindings).filter_map(prefix).collect()
+    }
 }
 
 fn write_set(out: &mut String, owner: &Name, set: &RrSet) {

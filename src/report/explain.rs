@@ -15,13 +15,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hickory_proto::op::Message;
-use hickory_proto::rr::Record;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use signpost_core::answer::{self, ServiceExplanation};
+use signpost_core::answer::{self, Client, ServiceExplanation};
 use signpost_core::control::Control;
-use signpost_core::model::{Category, ClusterBackend, FederatedKey, HostName, Label, Note, Reason, View, ViewRule};
-use signpost_core::settings::{Config, Schema};
+use signpost_core::model::{Category, FederatedKey, HostName, Label, Note, Reason, View, ViewRule};
+use signpost_core::settings::{Config, Schema, ZoneConfig};
 use signpost_core::table::TableReader;
 
 pub use self::candidates::{CandidateOrigin, ExplainedCandidate};
@@ -152,11 +151,16 @@ pub async fn explain(sources: &ReportSources, request: ExplainRequest) -> Result
     let config = sources.config.load().config.clone();
     let reader = sources.reader.clone();
     let locate = sources.locate.clone();
-    let compute = move || TableAnswer::new(config, reader, request, random_seed()?, &locate);
-    let answer = Arc::new(signpost_admin::compute(compute).await?);
+    let answer = signpost_admin::compute(move || TableAnswer::new(config, reader, request, random_seed()?, &locate));
+    let answer = Arc::new(answer.await?);
+
     let for_driver = answer.clone();
     let complete = sources.inspector.inspect(move |state| for_driver.explain(Some(state)));
-    Ok(tokio::time::timeout(DRIVER_TIMEOUT, complete).await.ok().flatten().unwrap_or_else(|| answer.explain(None)))
+    match tokio::time::timeout(DRIVER_TIMEOUT, complete).await {
+        Ok(Some(explanation)) => Ok(explanation),
+        // The driver has ended or is busy.
+        Ok(None) | Err(_) => Ok(answer.explain(None)),
+    }
 }
 
 /// Answer to a query, and the data of the record table from which it was made.
@@ -182,7 +186,8 @@ impl TableAnswer {
         locate: &LocationLookup,
     ) -> Result<TableAnswer, ExplainError> {
         let request = ExplainRequest { name: names::in_queries(&config, &request.name), ..request };
-        // `cart.shop` also explains why the Service is missing. `www.example.org` stays as it is.
+        // A name with up to two labels, such as `cart.shop`, is completed even if no such service exists, so that the
+        // explanation says why. A longer name, such as `www.example.org`, is completed only if that finds a service.
         let is_short = request.name.split('.').count() <= 2;
         let completed = names::complete(&config, &request.name).and_then(|name| {
             let request = ExplainRequest { name, ..request.clone() };
@@ -202,51 +207,45 @@ impl TableAnswer {
         locate: &LocationLookup,
     ) -> Result<TableAnswer, ExplainError> {
         let mut client = TableClient::new(config, reader, request, seed)?;
-        let (message, (view, subnet, scope, is_equidistant, zone, service)) = client.query(|query| {
-            let TableQuery { table, question, zone, view, subnet, context } = query;
-            let service = zone.and_then(|zone| answer::explain_service(table, question, zone, context));
-            let is_equidistant = context.proximities().windows(2).all(|pair| pair[0].distance == pair[1].distance);
-            let scope = service.as_ref().map_or(context.scope(), |service| service.scope);
-            (view, subnet, scope, is_equidistant, zone.map(|zone| zone.name().to_string()), service)
-        })?;
+        let (message, facts) = client.query(QueryFacts::new)?;
+        let QueryFacts { view, subnet, scope, is_equidistant, zone, service } = facts;
         let TableClient { config, client, request, .. } = client;
-        let mut location = (view == View::External).then(|| {
-            let address = subnet.unwrap_or(client.address).to_canonical();
-            let address_source = if subnet.is_some() { "client subnet" } else { "client address" }.to_owned();
-            let matched = locate(&config, address);
-            let scope = subnet.map(|_| scope);
-            ClientLocation { address_source, address, matched, assumed_cluster: None, is_equidistant, scope }
-        });
-        let matched = location.as_ref().and_then(|location| location.matched.as_ref());
-        let cluster = match view {
+
+        let address = subnet.unwrap_or(client.address).to_canonical();
+        let matched = if view == View::External { locate(&config, address) } else { None };
+        // Find the cluster from which distances are measured. A resolver without a known location can be assumed to be
+        // near this instance (`latency.resolvers`).
+        let cluster_id = match view {
             View::Internal(id) => Some(id),
-            View::External => config.cluster_of_resolvers().filter(|_| subnet.is_none() && matched.is_none()),
+            View::External if subnet.is_none() && matched.is_none() => config.cluster_of_resolvers(),
+            View::External => None,
         };
-        let cluster = cluster.and_then(|id| config.clusters.get(id.index()));
-        let region = cluster.and_then(|cluster| Some(cluster.region.as_ref()?.0.to_string()));
+        let cluster = cluster_id.and_then(|id| config.clusters.get(id.index()));
+        let cluster_region = cluster.and_then(|cluster| Some(cluster.region.as_ref()?.0.to_string()));
         let origin = ClientOrigin {
             cluster: cluster.map(|cluster| cluster.name.clone()),
-            region: region.or_else(|| matched?.region.clone()),
-            milliseconds: matched.map(|matched| matched.milliseconds.clone()).unwrap_or_default(),
+            region: cluster_region.or_else(|| matched.as_ref()?.region.clone()),
+            milliseconds: matched.as_ref().map(|matched| matched.milliseconds.clone()).unwrap_or_default(),
             is_equidistant: is_equidistant && view == View::External,
         };
-        if let Some(location) = &mut location {
-            location.assumed_cluster = origin.cluster.as_ref().map(ToString::to_string);
-        }
-        let view_reason = match (client.policy.view, view) {
-            (ViewRule::Fixed(_) | ViewRule::ByCertificate, View::Internal(_) | View::External) => {
-                "set by the listener".to_owned()
-            }
-            (ViewRule::BySource, View::Internal(_)) => format!("{} is in its clientCidrs", client.address),
-            (ViewRule::BySource, View::External) if request.subnet.is_some() => {
-                "the query has a client subnet".to_owned()
-            }
-            (ViewRule::BySource, View::External) => format!("{} is in no cluster's clientCidrs", client.address),
+
+        let location = (view == View::External).then(|| ClientLocation {
+            address_source: if subnet.is_some() { "client subnet" } else { "client address" }.to_owned(),
+            address,
+            matched,
+            assumed_cluster: origin.cluster.as_ref().map(ToString::to_string),
+            is_equidistant,
+            scope: subnet.is_some().then_some(scope),
+        });
+        let basics = Explanation {
+            view: describe_view(ViewRule::Fixed(view), &config),
+            view_reason: view_reason(&client, view, &request),
+            question: request,
+            location,
+            zone,
+            answer: AnswerText::new(&message),
+            ..Explanation::default()
         };
-        let view = describe_view(ViewRule::Fixed(view), &config);
-        let answer = AnswerText::new(&message);
-        let basics =
-            Explanation { question: request, view, view_reason, location, zone, answer, ..Explanation::default() };
         Ok(TableAnswer { config, basics, message, service, origin, short_name: None })
     }
 
@@ -255,54 +254,37 @@ impl TableAnswer {
         let mut explanation = self.basics.clone();
         let name = format!("{}.", explanation.question.name.trim_end_matches('.')).to_ascii_lowercase();
         let zone = self.config.zones.iter().find(|zone| Some(zone.name.to_string()) == explanation.zone);
-        // The service may be missing from the table, so its key comes from the name.
-        let key = zone.and_then(|zone| match zone.schema {
-            Schema::Federation | Schema::Mcs => names::enclosing_service(zone, &name),
-            Schema::Hosts => Some(self.service.as_ref()?.key.clone()),
-            Schema::Static => None,
-        });
-        let schema = zone.map(|zone| zone.schema);
-        let is_unanswered = self.message.answers.is_empty();
+        let key = zone.and_then(|zone| self.key_in(zone, &name));
+
         let mut known = None;
         let mut details = ServiceDetails::default();
-        if let Some((state, key)) = state.zip(key.as_ref()) {
-            let in_view = |service| state.control.backends_in_view(service, explanation.location.is_none());
-            let backends = state.control.index().service(key).map(in_view).unwrap_or_default();
-            let mut notes = notes::of_service(state, key, &backends, schema);
-            notes.extend(zone.into_iter().flat_map(|zone| notes::of_annotations(state, key, zone)));
-            let is_candidate =
-                |name: &str| self.service.iter().flat_map(|service| &service.candidates).any(|c| c.name == name);
-            // Exports do not matter for a name that only the zone file has.
-            let is_service = is_unanswered || self.service.is_some();
-            let unexported = notes.iter().filter(|note| is_service && note.category() == Category::NotExported);
-            let unexported = unexported.filter_map(|note| {
-                Some(UnexportedBackend { cluster: state.cluster_name(note.cluster?), reason: note.to_string() })
-            });
-            explanation.unexported = unexported.filter(|backend| !is_candidate(&backend.cluster)).collect();
-            explanation.omissions = omissions(state, key, &notes);
-            details = ServiceDetails::new(state, key, &backends, is_candidate);
-            let config = state.control.config();
-            let waits = state.control.waits();
-            let wait = |own: &ClusterBackend| {
-                Some((own.cluster, waits.remaining(&config.cluster(own.cluster).name, key, state.now)?))
-            };
-            known = Some(ClusterNotes { config, waits: backends.iter().filter_map(wait).collect(), backends, notes });
-        }
         if let Some(state) = state {
-            let lacks_host = schema == Some(Schema::Hosts) && key.is_none() && is_unanswered;
+            if let Some((zone, key)) = zone.zip(key.as_ref()) {
+                let found = self.cluster_notes(state, zone, key);
+                explanation.unexported = self.unexported_backends(state, &found.notes);
+                explanation.omissions = omissions(state, key, &found.notes);
+                details = ServiceDetails::new(state, key, &found.backends, |cluster| self.is_candidate(cluster));
+                known = Some(found);
+            }
+            let is_host_zone = zone.is_some_and(|zone| zone.schema == Schema::Hosts);
+            let lacks_host = is_host_zone && key.is_none() && self.message.answers.is_empty();
             self.explain_routes(state, key.as_ref(), lacks_host, &mut explanation);
         }
+
         let Some(service) = &self.service else { return explanation };
         if name.starts_with("_443._https.") {
-            explanation
-                .notes
-                .push("HTTPS records for port 443 are at the name itself (RFC 9460 section 9.1)".to_owned());
+            let note = "HTTPS records for port 443 are at the name itself (RFC 9460 section 9.1)";
+            explanation.notes.push(note.to_owned());
         }
         let mut origin = self.origin.clone();
-        if let Some((source, times)) = state.and_then(|state| measured_times(state.control, origin.cluster.as_ref()?)) {
-            (explanation.latency, origin.milliseconds) = (Some(source), times);
+        if let Some(state) = state
+            && let Some(cluster) = &self.origin.cluster
+            && let Some((source, times)) = measured_times(state.control, cluster)
+        {
+            explanation.latency = Some(source);
+            origin.milliseconds = times;
         }
-        let families = ["IPv4", "IPv6"].iter().zip(service.families).filter(|(_, has)| *has);
+        let families = ["IPv4", "IPv6"].iter().zip(service.families).filter(|(_, has_records)| *has_records);
         explanation.service = Some(ExplainedService {
             name: service.name.clone(),
             host: service.key.as_host().cloned(),
@@ -323,7 +305,62 @@ impl TableAnswer {
         explanation
     }
 
+    /// Returns the service or host name to which `name` belongs in `zone`.
+    fn key_in(&self, zone: &ZoneConfig, name: &str) -> Option<FederatedKey> {
+        match zone.schema {
+            // The service may be missing from the table, so its key comes from the name.
+            Schema::Federation | Schema::Mcs => names::enclosing_service(zone, name),
+            Schema::Hosts => Some(self.service.as_ref()?.key.clone()),
+            Schema::Static => None,
+        }
+    }
+
+    /// Reports whether the record table has the service in `cluster`.
+    fn is_candidate(&self, cluster: &str) -> bool {
+        self.service.iter().flat_map(|service| &service.candidates).any(|candidate| candidate.name == cluster)
+    }
+
+    /// Reads the backends of `key` in the client's view, with their notes and waits.
+    fn cluster_notes<'a>(&self, state: &Inspector<'a>, zone: &ZoneConfig, key: &FederatedKey) -> ClusterNotes<'a> {
+        let control = state.control;
+        let config = control.config();
+        let is_internal = self.basics.location.is_none();
+        let backends = match control.index().service(key) {
+            Some(service) => control.backends_in_view(service, is_internal),
+            None => Vec::new(),
+        };
+
+        let mut notes = notes::of_service(state, key, &backends, Some(zone.schema));
+        notes.extend(notes::of_annotations(state, key, zone));
+
+        let mut waits = BTreeMap::new();
+        for backend in &backends {
+            if let Some(remaining) = control.waits().remaining(&config.cluster(backend.cluster).name, key, state.now) {
+                waits.insert(backend.cluster, remaining);
+            }
+        }
+        ClusterNotes { config, backends, notes, waits }
+    }
+
+    /// Returns the clusters that have the service but do not export it.
+    fn unexported_backends(&self, state: &Inspector<'_>, notes: &[Note]) -> Vec<UnexportedBackend> {
+        // Exports do not matter for a name that only the zone file has.
+        if self.service.is_none() && !self.message.answers.is_empty() {
+            return Vec::new();
+        }
+        let mut unexported = Vec::new();
+        for note in notes.iter().filter(|note| note.category() == Category::NotExported) {
+            let Some(id) = note.cluster else { continue };
+            let cluster = state.cluster_name(id);
+            if !self.is_candidate(&cluster) {
+                unexported.push(UnexportedBackend { cluster, reason: note.to_string() });
+            }
+        }
+        unexported
+    }
+
     /// Adds the ignored routes that match the name better than `key` does, and the zone or record that the name needs.
+    /// `lacks_host` is true if the name is in a zone for host names, and nothing answers for it.
     fn explain_routes(
         &self,
         state: &Inspector<'_>,
@@ -333,38 +370,91 @@ impl TableAnswer {
     ) {
         let config = &*self.config;
         let name = names::in_routes(config, &format!("{}.", explanation.question.name.trim_end_matches('.')));
-        let better = claimable_names(&name, lacks_host).take_while(|other| Some(other) != key);
+
+        let better = claimable_names(&name, lacks_host).into_iter().take_while(|claimed| Some(claimed) != key);
+        // First host name that a route claims although no zone contains it.
         let mut unserved = None;
-        for other in better.chain(self.short_name.clone().map(FederatedKey::Host)) {
-            let notes = state.control.notes().get(&other);
-            explanation.omissions.extend(omissions(state, &other, notes));
-            if self.service.is_none() && notes.iter().any(|note| note.reason == Reason::OutsideZones) {
-                unserved = unserved.or(other.as_host().cloned());
+        for claimed in better.chain(self.short_name.clone().map(FederatedKey::Host)) {
+            let notes = state.control.notes().get(&claimed);
+            explanation.omissions.extend(omissions(state, &claimed, notes));
+            let is_outside_zones = notes.iter().any(|note| note.reason == Reason::OutsideZones);
+            if is_outside_zones && self.service.is_none() && unserved.is_none() {
+                unserved = claimed.as_host().cloned();
             }
         }
         if lacks_host {
             explanation.notes = notes::unknown_routes(state);
         }
-        // Without a zone for host names, no routes are read.
-        let unserved = unserved.or_else(|| HostName::parse(&name).ok().filter(|_| explanation.zone.is_none()));
-        let unserved = unserved.filter(|host| config.host_zone(host).is_none());
-        explanation.notes.extend(unserved.map(|host| notes::zone_advice(config, &host)));
-        let record = key.and_then(FederatedKey::as_host).and_then(|host| config.host_zone(host)?.alias_record(host));
-        explanation.notes.extend(record.map(|record| format!("clients get this answer through the record `{record}`")));
+
+        // Without a zone for host names, no routes are read, so a name outside of all zones may have no note.
+        if unserved.is_none() && explanation.zone.is_none() {
+            unserved = HostName::parse(&name).ok();
+        }
+        if let Some(host) = unserved
+            && config.host_zone(&host).is_none()
+        {
+            explanation.notes.push(notes::zone_advice(config, &host));
+        }
+
+        if let Some(host) = key.and_then(FederatedKey::as_host)
+            && let Some(zone) = config.host_zone(host)
+            && let Some(record) = zone.alias_record(host)
+        {
+            explanation.notes.push(format!("clients get this answer through the record `{record}`"));
+        }
+    }
+}
+
+/// Facts about a query, from the same version of the record table as its answer.
+struct QueryFacts {
+    view: View,
+    /// Address of the client subnet, if the listener uses it.
+    subnet: Option<IpAddr>,
+    /// Scope prefix length for a client subnet (RFC 7871).
+    scope: u8,
+    /// True if all clusters are equally near to the client.
+    is_equidistant: bool,
+    zone: Option<String>,
+    service: Option<ServiceExplanation>,
+}
+
+impl QueryFacts {
+    fn new(query: TableQuery<'_>) -> QueryFacts {
+        let TableQuery { table, question, zone, view, subnet, context } = query;
+        let service = zone.and_then(|zone| answer::explain_service(table, question, zone, context));
+        QueryFacts {
+            view,
+            subnet,
+            scope: service.as_ref().map_or(context.scope(), |service| service.scope),
+            is_equidistant: context.proximities().windows(2).all(|pair| pair[0].distance == pair[1].distance),
+            zone: zone.map(|zone| zone.name().to_string()),
+            service,
+        }
     }
 }
 
 impl AnswerText {
     fn new(message: &Message) -> AnswerText {
-        let texts = |records: &[Record]| records.iter().map(record_text).collect();
         AnswerText {
             rcode: rcode(message),
             authoritative: message.metadata.authoritative,
             truncated: message.metadata.truncation,
-            answers: texts(&message.answers),
-            authority: texts(&message.authorities),
-            additional: texts(&message.additionals),
+            answers: message.answers.iter().map(record_text).collect(),
+            authority: message.authorities.iter().map(record_text).collect(),
+            additional: message.additionals.iter().map(record_text).collect(),
         }
+    }
+}
+
+/// Names the setting or address because of which `client` gets `view`.
+fn view_reason(client: &Client, view: View, request: &ExplainRequest) -> String {
+    match (client.policy.view, view) {
+        (ViewRule::Fixed(_) | ViewRule::ByCertificate, View::Internal(_) | View::External) => {
+            "set by the listener".to_owned()
+        }
+        (ViewRule::BySource, View::Internal(_)) => format!("{} is in its clientCidrs", client.address),
+        (ViewRule::BySource, View::External) if request.subnet.is_some() => "the query has a client subnet".to_owned(),
+        (ViewRule::BySource, View::External) => format!("{} is in no cluster's clientCidrs", client.address),
     }
 }
 
@@ -374,36 +464,55 @@ fn measured_times(control: &Control, cluster: &Label) -> Option<(String, BTreeMa
     let config = control.config();
     let times = control.latency().between_clusters();
     let (id, _) = config.find_cluster(cluster)?;
-    times.from(id).next()?;
-    let named = times.from(id).map(|(to, time)| (config.cluster(to).name.to_string(), time.milliseconds()));
-    Some(match times.decide_order(config, id) {
-        true => (format!("measured by the probes from {cluster}"), named.collect()),
-        false => (format!("not used: location.distances has an entry for the region of {cluster}"), BTreeMap::new()),
-    })
+    let milliseconds: BTreeMap<String, f64> =
+        times.from(id).map(|(to, time)| (config.cluster(to).name.to_string(), time.milliseconds())).collect();
+    if milliseconds.is_empty() {
+        None
+    } else if times.decide_order(config, id) {
+        Some((format!("measured by the probes from {cluster}"), milliseconds))
+    } else {
+        Some((format!("not used: location.distances has an entry for the region of {cluster}"), BTreeMap::new()))
+    }
 }
 
-/// Returns sentences that tell the operator which parts of a service are missing from answers, and why. A forbidden address
-/// gets no sentence if it is already shown as the reason why its cluster is omitted.
+/// Returns sentences that tell the operator which parts of a service are missing from answers, and why.
 fn omissions(state: &Inspector<'_>, key: &FederatedKey, notes: &[Note]) -> Vec<String> {
-    let is_shown = |note: &&Note| match note.reason {
+    notes.iter().filter(|note| needs_sentence(note, notes)).map(|note| notes::sentence(state, key, note)).collect()
+}
+
+/// Reports whether `note`, which is one of `notes`, is listed among the omissions. A forbidden address is not listed if it
+/// is already shown as the reason why its cluster is omitted.
+fn needs_sentence(note: &Note, notes: &[Note]) -> bool {
+    match note.reason {
         Reason::UndeclaredAddress { address, is_special_purpose } => {
             let withheld = Reason::Withheld { address, is_special_purpose };
             !notes.iter().any(|other| other.cluster == note.cluster && other.reason == withheld)
         }
         _ => note.category().is_skip() || note.category().is_omission(),
-    };
-    notes.iter().filter(is_shown).map(|note| notes::sentence(state, key, note)).collect()
+    }
 }
 
 /// Returns the host names under which a route could serve `name`, best match first: `a.b` and `*.b` for `_443._https.a.b`.
 /// If `is_missing` (nothing serves the name), `*` is added. Problems of routes without a host name are stored under it.
-pub(super) fn claimable_names(name: &str, is_missing: bool) -> impl Iterator<Item = FederatedKey> {
-    let suffixes = |name| successors(Some(name), |name: &&str| Some(name.split_once('.')?.1));
-    let name = suffixes(name).find(|name| !name.starts_with('_')).unwrap_or_default();
-    let own = if name == "*." { Some(HostName::unnamed()) } else { HostName::parse(name).ok() };
-    let parents = suffixes(name.trim_start_matches("*.")).skip(1);
-    let wildcards =
-        parents.filter(|parent| !parent.is_empty()).filter_map(|parent| HostName::parse(&format!("*.{parent}")).ok());
-    let others = wildcards.chain(is_missing.then(HostName::unnamed));
-    own.map(|own| [own].into_iter().chain(others)).into_iter().flatten().map(FederatedKey::Host)
+pub(super) fn claimable_names(name: &str, is_missing: bool) -> Vec<FederatedKey> {
+    // Labels such as `_443._https` are not a part of the host name.
+    let name = suffixes(name).find(|suffix| !suffix.starts_with('_')).unwrap_or_default();
+    let exact = if name == "*." { Some(HostName::unnamed()) } else { HostName::parse(name).ok() };
+    let Some(exact) = exact else { return Vec::new() };
+
+    let mut hosts = vec![exact];
+    for parent in suffixes(name.trim_start_matches("*.")).skip(1).filter(|parent| !parent.is_empty()) {
+        if let Ok(wildcard) = HostName::parse(&format!("*.{parent}")) {
+            hosts.push(wildcard);
+        }
+    }
+    if is_missing {
+        hosts.push(HostName::unnamed());
+    }
+    hosts.into_iter().map(FederatedKey::Host).collect()
+}
+
+/// Returns `name` and its ancestors: `a.b` and `b` for `a.b`.
+fn suffixes(name: &str) -> impl Iterator<Item = &str> {
+    successors(Some(name), |name| Some(name.split_once('.')?.1))
 }

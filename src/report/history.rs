@@ -54,9 +54,12 @@ impl HistoryReport {
         history: &History,
         inspector: &InspectorClient,
     ) -> Result<HistoryReport, HistoryError> {
-        let [name, since] = [request.name, request.since].map(|text| text.filter(|text| !text.is_empty()));
-        let mut events = history.since(since.map_or(Ok(Timestamp::MIN), parse_start)?);
-        if let Some(name) = name {
+        let start = match request.since.filter(|text| !text.is_empty()) {
+            Some(text) => parse_start(text)?,
+            None => Timestamp::MIN,
+        };
+        let mut events = history.since(start);
+        if let Some(name) = request.name.filter(|name| !name.is_empty()) {
             let selected = inspector.inspect(move |state| select(state.control, events, name)).await;
             events = selected.transpose()?.unwrap_or_default();
         }
@@ -74,7 +77,10 @@ impl fmt::Display for HistoryReport {
         if self.events.is_empty() {
             writeln!(f, "no events")?;
         }
-        self.problem.iter().try_for_each(|problem| writeln!(f, "warning: the history may be incomplete: {problem}"))
+        if let Some(problem) = &self.problem {
+            writeln!(f, "warning: the history may be incomplete: {problem}")?;
+        }
+        Ok(())
     }
 }
 
@@ -87,11 +93,11 @@ fn parse_start(text: String) -> Result<Timestamp, HistoryError> {
 
 /// Returns the events that may concern `name`. A misspelt name is an error, because "no events" would be reassuring.
 fn select(control: &Control, mut events: Vec<TrafficEvent>, name: String) -> Result<Vec<TrafficEvent>, HistoryError> {
-    let is_known = |key: &FederatedKey| {
-        control.index().service(key).is_some() || events.iter().any(|event| event.examples.contains(key))
-    };
-    let key = possible_keys(control, &name).into_iter().find(is_known).ok_or(HistoryError::UnknownName(name))?;
-    // The name may have been in any cluster at the time of a large event.
+    let known_key = possible_keys(control, &name)
+        .into_iter()
+        .find(|key| control.index().service(key).is_some() || events.iter().any(|event| event.examples.contains(key)));
+    let key = known_key.ok_or(HistoryError::UnknownName(name))?;
+    // A large event lists only examples of its names, so it may concern any name.
     events.retain(|event| event.examples.contains(&key) || !event.lists_all_names());
     Ok(events)
 }

@@ -16,27 +16,33 @@ use super::client::{ExplainError, ExplainRequest};
 use super::strings;
 
 pub(super) fn encode_query(request: &ExplainRequest) -> Result<Vec<u8>, ExplainError> {
-    // Some messages of hickory end with an empty value.
-    let name_error =
-        |error: String| ExplainError::Name(request.name.clone(), error.trim_end_matches([' ', ':']).to_owned());
-    let mut name = QueryName::from_ascii(&request.name).map_err(|error| name_error(error.to_string()))?;
+    let mut name = QueryName::from_ascii(&request.name).map_err(|error| name_error(request, error))?;
     name.set_fqdn(true);
-    let upper = request.rtype.to_ascii_uppercase();
-    let number = zonefile::type_number(&upper).map(RecordType::from);
-    // Hickory adds the types that only queries have, such as ANY.
-    let rtype = number.or_else(|| RecordType::from_str(&upper).ok());
-    let rtype = rtype.ok_or_else(|| ExplainError::Type(request.rtype.clone()))?;
+    let rtype = parse_type(&request.rtype).ok_or_else(|| ExplainError::Type(request.rtype.clone()))?;
+
     let mut message = Message::new(0, MessageType::Query, OpCode::Query);
     message.add_query(Question::query(name, rtype));
     let mut opt = Edns::new();
     opt.set_max_payload(wire::MAX_UDP_PAYLOAD as u16);
     if let Some(subnet) = request.subnet {
         let text = subnet.trunc().to_string();
-        let subnet = text.parse().map_err(|_| name_error(format!("the client subnet {text} cannot be encoded")))?;
+        let subnet =
+            text.parse().map_err(|_| name_error(request, format!("the client subnet {text} cannot be encoded")))?;
         opt.options_mut().insert(EdnsOption::Subnet(subnet));
     }
     message.edns = Some(opt);
-    message.to_vec().map_err(|error| name_error(error.to_string()))
+    message.to_vec().map_err(|error| name_error(request, error))
+}
+
+fn name_error(request: &ExplainRequest, problem: impl Display) -> ExplainError {
+    // Some messages of hickory end with an empty value.
+    ExplainError::Name(request.name.clone(), problem.to_string().trim_end_matches([' ', ':']).to_owned())
+}
+
+fn parse_type(text: &str) -> Option<RecordType> {
+    let upper = text.to_ascii_uppercase();
+    // Hickory adds the types that only queries have, such as ANY.
+    zonefile::type_number(&upper).map(RecordType::from).or_else(|| RecordType::from_str(&upper).ok())
 }
 
 /// Decodes the answer that a responder has written to `buffer`.
@@ -65,8 +71,10 @@ pub(super) fn record_text(record: &Record) -> String {
         data => {
             let Some(binding) = binding(data) else { return record.to_string() };
             let rtype = record.record_type();
-            let generic = || generic_text(rtype.into(), &binding.to_bytes().unwrap_or_default());
-            let data = binding_text(binding).map_or_else(generic, |text| format!("{rtype} {text}"));
+            let data = match binding_text(binding) {
+                Some(text) => format!("{rtype} {text}"),
+                None => generic_text(rtype.into(), &binding.to_bytes().unwrap_or_default()),
+            };
             format!("{} {} {} {data}", record.name, record.ttl, record.dns_class)
         }
     }
@@ -146,11 +154,10 @@ pub(super) fn hints(binding: &SVCB) -> impl Iterator<Item = IpAddr> {
 /// Formats SVCB or HTTPS data as in zone files (RFC 9460 section 2.1); Hickory's own output has invalid trailing commas.
 /// Returns `None` if a parameter needs escapes or is of a kind that Signpost never generates.
 fn binding_text(binding: &SVCB) -> Option<String> {
-    let is_plain = |id: &String| id.bytes().all(|octet| octet.is_ascii_alphanumeric() || b"-./".contains(&octet));
     let mut parts = vec![binding.svc_priority.to_string(), binding.target_name.to_string()];
     for (_, value) in &binding.svc_params {
         parts.push(match value {
-            SvcParamValue::Alpn(alpn) if alpn.0.iter().all(is_plain) => list("alpn", &alpn.0),
+            SvcParamValue::Alpn(alpn) if !alpn.0.iter().any(|id| needs_escapes(id)) => list("alpn", &alpn.0),
             SvcParamValue::NoDefaultAlpn => "no-default-alpn".to_owned(),
             SvcParamValue::Port(port) => format!("port={port}"),
             SvcParamValue::Ipv4Hint(hint) => list("ipv4hint", &hint.0),
@@ -159,6 +166,10 @@ fn binding_text(binding: &SVCB) -> Option<String> {
         });
     }
     Some(parts.join(" "))
+}
+
+fn needs_escapes(protocol_id: &str) -> bool {
+    !protocol_id.bytes().all(|octet| octet.is_ascii_alphanumeric() || b"-./".contains(&octet))
 }
 
 fn list(key: &str, values: &[impl Display]) -> String {

@@ -8,7 +8,11 @@ use signpost_core::settings::{Config, Schema, ZoneConfig};
 /// Returns the service or host name that `text` stands for. With a final dot, it is never `SERVICE.NAMESPACE`.
 pub fn parse_key(config: &Config, text: &str) -> Result<FederatedKey, FederatedKeyError> {
     let key: FederatedKey = text.parse()?;
-    let Some(host) = key.as_host().filter(|host| config.host_zone(host).is_none()) else { return Ok(key) };
+    let Some(host) = key.as_host() else { return Ok(key) };
+    if config.host_zone(host).is_some() {
+        return Ok(key);
+    }
+    // A name outside of all zones can be `SERVICE.NAMESPACE`.
     let Some(zone) = config.zone_of(host) else { return Ok(parse_service(&text.to_ascii_lowercase()).unwrap_or(key)) };
     let name = format!("{host}.");
     match service_suffix(zone) {
@@ -33,8 +37,10 @@ fn service_suffix(zone: &ZoneConfig) -> Option<String> {
 
 /// Returns the service whose name in `zone` is at or above `name`, which has a final dot.
 pub(super) fn enclosing_service(zone: &ZoneConfig, name: &str) -> Option<FederatedKey> {
-    let mut labels = name.strip_suffix(&service_suffix(zone)?)?.rsplit('.').map(|label| Label::parse(label).ok());
-    Some(ServiceKey { namespace: labels.next()??, name: labels.next()?? }.into())
+    let mut labels = name.strip_suffix(&service_suffix(zone)?)?.rsplit('.');
+    let namespace = Label::parse(labels.next()?).ok()?;
+    let service = Label::parse(labels.next()?).ok()?;
+    Some(ServiceKey { namespace, name: service }.into())
 }
 
 /// Returns `name` as routes would write it. It differs only if it is in a zone with a `domain`.
@@ -51,17 +57,26 @@ pub(super) fn in_queries(config: &Config, text: &str) -> String {
     if let Ok(ServiceKey { namespace, name }) = text.parse() {
         return format!("{name}.{namespace}");
     }
-    let owner = |host| config.host_zone(&host).filter(|zone| zone.domain.is_some())?.owner_of(&host);
-    let owner = HostName::parse(text).ok().and_then(owner);
-    owner.map_or_else(|| text.to_owned(), |owner| owner.to_string().trim_end_matches('.').to_owned())
+    if let Ok(host) = HostName::parse(text)
+        && let Some(zone) = config.host_zone(&host)
+        && zone.domain.is_some()
+        && let Some(owner) = zone.owner_of(&host)
+    {
+        return owner.to_string().trim_end_matches('.').to_owned();
+    }
+    text.to_owned()
 }
 
 /// Appends the first zone with services to a name such as `cart.shop`. Returns `None` if the name ends with a dot, or is
 /// in a zone already.
 pub(super) fn complete(config: &Config, name: &str) -> Option<String> {
-    Name::parse(name).ok().filter(|parsed| !name.ends_with('.') && config.closest_zone(parsed).is_none())?;
-    let first = |schema| config.zones.iter().find(|zone| zone.schema == schema);
-    let zone = [Schema::Federation, Schema::Mcs, Schema::Hosts].into_iter().find_map(first)?;
+    let parsed = Name::parse(name).ok()?;
+    if name.ends_with('.') || config.closest_zone(&parsed).is_some() {
+        return None;
+    }
+    let preferred_schemas = [Schema::Federation, Schema::Mcs, Schema::Hosts];
+    let zone =
+        preferred_schemas.into_iter().find_map(|schema| config.zones.iter().find(|zone| zone.schema == schema))?;
     let suffix = service_suffix(zone).unwrap_or_else(|| format!(".{}", zone.name));
     Some(format!("{name}{}", suffix.trim_end_matches('.')))
 }

@@ -26,15 +26,17 @@ pub(super) fn of_service(
     let mut notes = Vec::new();
     if let FederatedKey::Service(key) = key {
         for (id, cluster) in state.control.config().clusters_with_ids() {
-            notes.extend(
-                of_source(state, id, cluster, key, backends, schema).map(|reason| Note::in_cluster(id, reason)),
-            );
+            for reason in of_source(state, id, cluster, key, backends, schema) {
+                notes.push(Note::in_cluster(id, reason));
+            }
         }
     }
     notes.extend_from_slice(state.control.notes().get(key));
-    let unready =
-        |backend: &ClusterBackend| Some(Note::in_cluster(backend.cluster, backend.origin.as_ref()?.unready.clone()?));
-    notes.extend(backends.iter().filter_map(unready));
+    for backend in backends {
+        if let Some(reason) = backend.origin.as_ref().and_then(|origin| origin.unready.as_ref()) {
+            notes.push(Note::in_cluster(backend.cluster, reason.clone()));
+        }
+    }
     notes
 }
 
@@ -68,8 +70,10 @@ fn of_source(
 
 /// Returns the reasons why annotations or other parts of the objects behind `key` have no effect in `zone`.
 pub(super) fn of_annotations(state: &Inspector<'_>, key: &FederatedKey, zone: &ZoneConfig) -> Vec<Note> {
-    let is_replaced = zone.services.get(key).is_some_and(|service| !service.addresses.is_empty());
-    let mut notes = Vec::from_iter(is_replaced.then(|| Reason::AddressInConfig.into()));
+    let mut notes = Vec::new();
+    if zone.services.get(key).is_some_and(|service| !service.addresses.is_empty()) {
+        notes.push(Reason::AddressInConfig.into());
+    }
     for (id, _) in state.control.config().clusters_with_ids() {
         let sources = state.control.index().annotation_sources(id, key);
         for (kind, object) in &sources.objects {
@@ -98,11 +102,12 @@ pub fn sentence(state: &Inspector<'_>, key: &FederatedKey, note: &Note) -> Strin
         return sentence;
     }
     let backends = state.control.index().service(key).map(|service| service.backends).unwrap_or_default();
-    let mut backends = backends.iter().filter(|backend| note.cluster.is_none_or(|id| id == backend.cluster));
-    match backends.find_map(|backend| Some((backend.cluster, backend.origin.as_ref()?.routes.first()?))) {
-        Some((cluster, route)) => format!("{sentence} ({route} in {})", state.cluster_name(cluster)),
-        None => sentence,
+    for backend in backends.iter().filter(|backend| note.cluster.is_none_or(|id| id == backend.cluster)) {
+        if let Some(route) = backend.origin.as_ref().and_then(|origin| origin.routes.first()) {
+            return format!("{sentence} ({route} in {})", state.cluster_name(backend.cluster));
+        }
     }
+    sentence
 }
 
 /// Returns a sentence for each current problem with reading a cluster or with its objects. `missing` explains which needed
@@ -111,14 +116,16 @@ pub(super) fn cluster_problems(state: &Inspector<'_>, id: ClusterId, missing: Ve
     let conditions = state.source(id).conditions();
     let mut problems = super::strings(conditions.read_failures());
     let mut invalid = conditions.invalid();
-    let first = invalid.next().map(|(kind, key, reason)| format!("{} {key} {reason}", kind.name()));
-    problems.extend(first.map(|first| and_more(first, invalid.count())));
+    if let Some((kind, key, reason)) = invalid.next() {
+        problems.push(and_more(format!("{} {key} {reason}", kind.name()), invalid.count()));
+    }
     problems.extend(super::strings(missing.into_iter().chain(state.control.cluster_notes(id))));
     problems
 }
 
 /// Returns for each cluster, indexed by ID, a sentence about its routes whose host names are ignored, if it has any.
 pub(super) fn claim_problems(state: &Inspector<'_>) -> Vec<Option<String>> {
+    // For each cluster: its first problem, and the number of further ones.
     let mut clusters: Vec<Option<(String, usize)>> = vec![None; state.sources.len()];
     for (key, note) in state.control.notes().select(Category::is_claim_problem) {
         match note.cluster.and_then(|cluster| clusters.get_mut(cluster.index())) {
@@ -137,43 +144,63 @@ pub(super) fn unserved_hosts(state: &Inspector<'_>) -> Vec<(ClusterId, String)> 
     let mut clusters = BTreeMap::<ClusterId, Vec<&HostName>>::new();
     let mut previous = None;
     for (host, cluster) in notes.filter_map(|(key, note)| key.as_host().zip(note.cluster)) {
-        if previous.replace(host) != Some(host) {
+        // The notes of one host name follow each other.
+        if previous != Some(host) {
             clusters.entry(cluster).or_default().push(host);
         }
+        previous = Some(host);
     }
-    let sentence = |hosts: Vec<&HostName>| {
-        let listed = super::strings(hosts.iter().take(MAX_LISTED_HOSTS));
-        let names = and_more(listed.join(", "), hosts.len() - listed.len());
-        let advice = zone_advice(state.control.config(), hosts[0]);
-        format!("no zone serves {names}, which is normal for names on other name servers; {advice}")
-    };
-    clusters.into_iter().map(|(id, hosts)| (id, sentence(hosts))).collect()
+    clusters.into_iter().map(|(id, hosts)| (id, describe_unserved(state.control.config(), &hosts))).collect()
+}
+
+/// Returns the sentence about host names that no zone serves. `hosts` must not be empty.
+fn describe_unserved(config: &Config, hosts: &[&HostName]) -> String {
+    let listed = super::strings(hosts.iter().take(MAX_LISTED_HOSTS));
+    let names = and_more(listed.join(", "), hosts.len() - listed.len());
+    let advice = zone_advice(config, hosts[0]);
+    format!("no zone serves {names}, which is normal for names on other name servers; {advice}")
 }
 
 /// Returns the steps after which this server would serve a host name that no zone has.
 pub(super) fn zone_advice(config: &Config, host: &HostName) -> String {
-    let entry = |name: &str, keys: &str, suffix: &str| {
-        format!("`{{name: {name}, schema: hosts, {keys}claims: [{{suffix: {suffix}, namespaces: all}}]}}`")
-    };
-    let enclosing = config.zone_of(host);
-    // Without a zone file, the delegation of a nested zone is generated.
-    let delegation = |parent: &ZoneConfig| {
-        parent.file.as_ref().map(|file| format!(" with NS records in {}", file.display())).unwrap_or_default()
-    };
-    let nested = || {
-        let parent = config.zones.iter().find(|zone| zone.schema != Schema::Mcs && enclosing.is_none())?;
-        let (_, domain) = host.as_str().split_once('.').filter(|(_, domain)| domain.contains('.'))?;
-        let name = parent.name.child(domain.replace('.', "-").as_bytes()).ok()?;
-        let entry = entry(name.to_string().trim_end_matches('.'), &format!("domain: {domain}, "), domain);
-        let record = ZoneConfig { name, domain: Name::parse(domain).ok(), ..parent.clone() }.alias_record(host)?;
-        Some(format!("{entry}{} and the record `{record}`", delegation(parent)))
-    };
-    let steps = nested().unwrap_or_else(|| {
-        let name = host.wildcard_parent().unwrap_or(host.as_str());
-        let from_outside = if config.is_publishing { "" } else { " and delegate it" };
-        entry(name, "", name) + &enclosing.map_or_else(|| from_outside.to_owned(), delegation)
-    });
+    let steps = nested_zone_steps(config, host).unwrap_or_else(|| separate_zone_steps(config, host));
     format!("to serve {host}, add the zone {steps}")
+}
+
+/// Describes a zone for the domain of `host` below a configured zone, and the CNAME record that leads there. Returns `None`
+/// if a configured zone contains `host`, if none can be the parent, or if the domain of `host` is a top-level domain.
+fn nested_zone_steps(config: &Config, host: &HostName) -> Option<String> {
+    if config.zone_of(host).is_some() {
+        return None;
+    }
+    let parent = config.zones.iter().find(|zone| zone.schema != Schema::Mcs)?;
+    let (_, domain) = host.as_str().split_once('.').filter(|(_, domain)| domain.contains('.'))?;
+    let name = parent.name.child(domain.replace('.', "-").as_bytes()).ok()?;
+    let entry = zone_entry(name.to_string().trim_end_matches('.'), &format!("domain: {domain}, "), domain);
+    let zone = ZoneConfig { name, domain: Name::parse(domain).ok(), ..parent.clone() };
+    let record = zone.alias_record(host)?;
+    Some(format!("{entry}{} and the record `{record}`", delegation_step(parent)))
+}
+
+/// Describes a zone whose apex is `host`, and its delegation.
+fn separate_zone_steps(config: &Config, host: &HostName) -> String {
+    let name = host.wildcard_parent().unwrap_or(host.as_str());
+    let delegation = match config.zone_of(host) {
+        Some(parent) => delegation_step(parent),
+        None if config.is_publishing => String::new(),
+        None => " and delegate it".to_owned(),
+    };
+    zone_entry(name, "", name) + &delegation
+}
+
+/// Returns an entry for the key `zones`. `more_keys` is empty, or ends with a comma and a space.
+fn zone_entry(name: &str, more_keys: &str, suffix: &str) -> String {
+    format!("`{{name: {name}, schema: hosts, {more_keys}claims: [{{suffix: {suffix}, namespaces: all}}]}}`")
+}
+
+/// Describes the delegation of a zone below `parent`. Without a zone file, the delegation is generated and needs no step.
+fn delegation_step(parent: &ZoneConfig) -> String {
+    parent.file.as_ref().map(|file| format!(" with NS records in {}", file.display())).unwrap_or_default()
 }
 
 /// Returns a sentence for each reason why this server may not have read all routes of the clusters.
@@ -182,12 +209,16 @@ pub(super) fn unknown_routes(state: &Inspector<'_>) -> Vec<String> {
     for (id, cluster) in state.control.config().clusters_with_ids() {
         let name = &cluster.name;
         let source = state.source(id);
-        let missing = source.missing_kinds(cluster).into_iter();
-        let missing = missing.filter(|reason| reason.category() == Category::RoutesUnknown);
-        sentences.extend(missing.map(|reason| format!("{name}: {reason}")));
+        for reason in source.missing_kinds(cluster) {
+            if reason.category() == Category::RoutesUnknown {
+                sentences.push(format!("{name}: {reason}"));
+            }
+        }
         let conditions = source.conditions();
         let invalid = conditions.invalid().find(|(kind, ..)| kind.spec().requirement == Requirement::Hosts);
-        sentences.extend(invalid.map(|(kind, key, reason)| format!("{name}: {} {key} {reason}", kind.name())));
+        if let Some((kind, key, reason)) = invalid {
+            sentences.push(format!("{name}: {} {key} {reason}", kind.name()));
+        }
     }
     sentences
 }

@@ -41,10 +41,12 @@ impl LimitReports {
     pub fn check(&self, now: Instant) {
         let mut state = self.state();
         let (total, network) = self.metrics.limited_responses();
-        state.latest = network.map(|number| (now, ClientNetwork(number).into())).or(state.latest);
+        if let Some(number) = network {
+            state.latest = Some((now, ClientNetwork(number).into()));
+        }
         let responses = total - state.warning.map_or(0, |(_, logged)| logged);
         let is_due = responses > 0 && state.warning.is_none_or(|(at, _)| now >= at + WARNING_INTERVAL);
-        if let Some((_, network)) = state.latest.filter(|_| is_due) {
+        if is_due && let Some((_, network)) = state.latest {
             warn!(responses, last_network = %network, "UDP responses exceeded rateLimit.responsesPerSecond");
             state.warning = Some((now, total));
         }

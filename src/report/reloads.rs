@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use jiff::Timestamp;
@@ -52,8 +52,10 @@ impl ProcessIdentity {
     /// Reads the fields 2 and 22 of proc_pid_stat(5). Returns `None` if this user sees no such process.
     pub fn of(id: u32) -> Option<ProcessIdentity> {
         let text = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
+        // The name is in parentheses, and can itself contain spaces and parentheses. Field 3 follows it.
         let (name, fields) = text.split_once('(')?.1.rsplit_once(") ")?;
-        Some(ProcessIdentity { id, name: name.to_owned(), start_ticks: fields.split(' ').nth(19)?.parse().ok()? })
+        let start_ticks = fields.split(' ').nth(19)?.parse().ok()?;
+        Some(ProcessIdentity { id, name: name.to_owned(), start_ticks })
     }
 }
 
@@ -72,19 +74,24 @@ impl ReloadLog {
     /// Records that the server begins to read its configuration again.
     pub fn begin(&self) {
         let mut status = self.status();
-        (status.begun, status.begun_at) = (status.begun + 1, Timestamp::now());
+        status.begun += 1;
+        status.begun_at = Timestamp::now();
     }
 
     /// Records the end of a reload, with the changed keys that need a restart or with its error.
     pub fn finish(&self, result: Result<Vec<&str>, String>) {
         let mut status = self.status();
         status.finished = status.begun;
-        (status.postponed_keys, status.error) = match result {
-            Ok(keys) => (super::strings(keys), None),
-            Err(error) => (Vec::new(), Some(error)),
-        };
-        if status.error.is_none() {
-            status.loaded_at = status.begun_at;
+        match result {
+            Ok(keys) => {
+                status.postponed_keys = super::strings(keys);
+                status.error = None;
+                status.loaded_at = status.begun_at;
+            }
+            Err(error) => {
+                status.postponed_keys = Vec::new();
+                status.error = Some(error);
+            }
         }
     }
 
@@ -92,19 +99,28 @@ impl ReloadLog {
     /// read `config`.
     pub fn problems(&self, config: &Config) -> Vec<String> {
         let ReloadStatus { file, loaded_at, error, .. } = self.status().clone();
-        let failure =
-            error.map(|error| format!("the last reload failed: {}", error.lines().next().unwrap_or_default()));
-        // The time of the last status change also reveals a file that was replaced by an older one.
-        let changed_at = |path: &PathBuf| {
-            let metadata = fs::metadata(path).ok()?;
-            Timestamp::new(metadata.ctime(), metadata.ctime_nsec().try_into().ok()?).ok()
-        };
-        let change = file.as_ref().and_then(|file| {
-            let mut files = [file].into_iter().chain(config.zones.iter().filter_map(|zone| zone.file.as_ref()));
-            let newer = files.find(|path| changed_at(path).is_some_and(|at| at > loaded_at))?.display();
-            let file = shell_word(file.display());
-            Some(format!("{newer} is newer than the running configuration: run `signpost reload --config {file}`"))
-        });
-        change.into_iter().chain(failure).collect()
+        let mut problems = Vec::new();
+        if let Some(file) = &file {
+            let zone_files = config.zones.iter().filter_map(|zone| zone.file.as_ref());
+            let mut files = [file].into_iter().chain(zone_files);
+            if let Some(newer) = files.find(|path| changed_at(path).is_some_and(|at| at > loaded_at)) {
+                let newer = newer.display();
+                let file = shell_word(file.display());
+                problems.push(format!(
+                    "{newer} is newer than the running configuration: run `signpost reload --config {file}`"
+                ));
+            }
+        }
+        if let Some(error) = error {
+            problems.push(format!("the last reload failed: {}", error.lines().next().unwrap_or_default()));
+        }
+        problems
     }
+}
+
+/// Returns the time of a file's last status change. Unlike the time of its last modification, it also reveals that the file
+/// was replaced by an older one.
+fn changed_at(path: &Path) -> Option<Timestamp> {
+    let metadata = fs::metadata(path).ok()?;
+    Timestamp::new(metadata.ctime(), metadata.ctime_nsec().try_into().ok()?).ok()
 }

@@ -4,12 +4,14 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
+use signpost_core::answer::CandidateExplanation;
 use signpost_core::control::backend_shedding;
 use signpost_core::history::NameState;
 use signpost_core::index::ObjectKey;
 use signpost_core::load::LoadSubject;
 use signpost_core::model::{
-    Category, ClusterAddress, ClusterBackend, Exposure, FederatedKey, FederatedService, Label, Note, Reason, ServiceKey,
+    Category, ClusterAddress, ClusterBackend, Exposure, FederatedKey, FederatedService, Health, Label, Note, Reason,
+    ServiceKey,
 };
 use signpost_core::routing::Omission;
 use signpost_core::settings::{Config, Schema};
@@ -198,11 +200,15 @@ pub enum ServiceScope {
 impl ServicePage {
     /// Returns the page of services that `filter` asks for.
     pub async fn find(filter: &ServiceFilter, client: &InspectorClient) -> Result<ServicePage, ServiceFilterError> {
-        let list_keys = |scope| client.inspect(move |state| worst_first(state, service_keys(state, scope)));
-        let summarize = |keys: Vec<FederatedKey>| client.inspect(move |state| summaries(state, &keys));
-        ServicePage::search(filter, list_keys, summarize).await
+        ServicePage::search(
+            filter,
+            |scope| client.inspect(move |state| worst_first(state, service_keys(state, scope))),
+            |keys| client.inspect(move |state| summaries(state, &keys)),
+        )
+        .await
     }
 
+    /// Applies `filter` to the services that `list_keys` returns. `summarize` determines the states of some of them.
     async fn search<K: Future<Output = Option<Vec<FederatedKey>>>, S: Future<Output = Option<Vec<ServiceSummary>>>>(
         filter: &ServiceFilter,
         list_keys: impl Fn(ServiceScope) -> K,
@@ -213,9 +219,10 @@ impl ServicePage {
         if !(1..=MAX_LIMIT).contains(&limit) {
             return Err(ServiceFilterError::Limit(limit));
         }
+
         let start = Instant::now();
         let search = filter.search.trim().to_ascii_lowercase();
-        // Somebody who searches for a service wants to know why it is not exported.
+        // A search by name includes services that are not exported, so that the list shows why they are missing.
         let scope = match state {
             StateFilter::Only(ServiceState::NotExported) => ServiceScope::All,
             _ if !search.is_empty() => ServiceScope::All,
@@ -223,8 +230,9 @@ impl ServicePage {
         };
         let keys = list_keys(scope).await.unwrap_or_default();
         let total = keys.len();
-        let matches_search = |key: &FederatedKey| search.is_empty() || contains(key, &search);
-        let found: Vec<FederatedKey> = keys.into_iter().filter(matches_search).collect();
+        let found: Vec<FederatedKey> =
+            keys.into_iter().filter(|key| search.is_empty() || contains(key, &search)).collect();
+
         let cluster = filter.cluster.as_deref().filter(|name| !name.is_empty());
         if state == StateFilter::Any && cluster.is_none() && filter.name_state.is_none() {
             // Without these filters, only the services of this page need a summary.
@@ -237,6 +245,7 @@ impl ServicePage {
                 services: summarize(page).await.unwrap_or_default(),
             });
         }
+
         let mut page = ServicePage { total, matching: 0, complete: true, services: Vec::new() };
         for keys in found.chunks(SERVICES_PER_REQUEST) {
             if start.elapsed() > SEARCH_TIMEOUT {
@@ -244,9 +253,10 @@ impl ServicePage {
                 break;
             }
             for service in summarize(keys.to_vec()).await.unwrap_or_default() {
-                let is_in = |name| service.clusters.iter().any(|backend| backend.cluster == name);
+                let is_in_cluster =
+                    cluster.is_none_or(|name| service.clusters.iter().any(|backend| backend.cluster == name));
                 let has_name_state = filter.name_state.is_none() || filter.name_state == service.name_state;
-                if !state.matches(&service) || !has_name_state || !cluster.is_none_or(is_in) {
+                if !state.matches(&service) || !has_name_state || !is_in_cluster {
                     continue;
                 }
                 if page.matching >= filter.offset && page.services.len() < limit {
@@ -285,34 +295,48 @@ pub(super) fn service_keys(state: &Inspector<'_>, scope: ServiceScope) -> Vec<Fe
     }
     match scope {
         ServiceScope::All if lists_services(config) => {
-            let parse = |key: &ObjectKey| {
-                Some(ServiceKey { namespace: Label::parse(&key.namespace).ok()?, name: Label::parse(&key.name).ok()? })
-            };
             for source in &state.sources {
-                keys.extend(source.conditions().unexported_services().filter_map(parse).map(FederatedKey::from));
+                keys.extend(source.conditions().unexported_services().filter_map(service_key));
             }
             keys.sort();
             keys.dedup();
         }
         // The index also has the Services that routes may lead to, and host names outside of the zones.
         ServiceScope::Exported if has_host_zones(config) => {
+            // The keys are sorted, so the host names follow the services.
             let hosts = keys.split_off(keys.partition_point(|key| key.as_service().is_some()));
-            index.services(&std::mem::take(&mut keys), |key, service| {
-                keys.extend(service.is_some_and(FederatedService::is_exported).then(|| key.clone()));
+            let services = std::mem::take(&mut keys);
+            index.services(&services, |key, service| {
+                if service.is_some_and(FederatedService::is_exported) {
+                    keys.push(key.clone());
+                }
             });
-            let is_outside =
-                |key: &_| state.control.notes().get(key).iter().any(|note| note.reason == Reason::OutsideZones);
-            keys.extend(hosts.into_iter().filter(|key| !is_outside(key)));
+            keys.extend(hosts.into_iter().filter(|host| !is_outside_zones(state, host)));
         }
         ServiceScope::All | ServiceScope::Exported => {}
     }
     keys
 }
 
+/// Returns the key of a Service, or `None` if its name or namespace is not a DNS label.
+fn service_key(object: &ObjectKey) -> Option<FederatedKey> {
+    let namespace = Label::parse(&object.namespace).ok()?;
+    let name = Label::parse(&object.name).ok()?;
+    Some(ServiceKey { namespace, name }.into())
+}
+
+fn is_outside_zones(state: &Inspector<'_>, host: &FederatedKey) -> bool {
+    state.control.notes().get(host).iter().any(|note| note.reason == Reason::OutsideZones)
+}
+
 /// Returns a status summary for each service in `keys`, in the same order. Services that no longer exist are skipped.
 fn summaries(state: &Inspector<'_>, keys: &[FederatedKey]) -> Vec<ServiceSummary> {
     let mut summaries = Vec::with_capacity(keys.len());
-    state.control.index().services(keys, |key, service| summaries.extend(summarize(state, key, service)));
+    state.control.index().services(keys, |key, service| {
+        if let Some(summary) = summarize(state, key, service) {
+            summaries.push(summary);
+        }
+    });
     summaries
 }
 
@@ -322,36 +346,18 @@ fn summarize(state: &Inspector<'_>, key: &FederatedKey, service: Option<&Federat
     let notes = notes::of_service(state, key, &backends, None);
     let candidates =
         explain_key(state, key, 0).into_iter().next().map(|service| service.candidates).unwrap_or_default();
-    let summary = |backend: &ClusterBackend| {
+
+    let mut clusters = Vec::new();
+    for backend in &backends {
         let candidate = candidates.iter().find(|candidate| candidate.cluster == backend.cluster && !candidate.import);
-        let omission = candidate.and_then(|candidate| candidate.role.band.err());
-        let role = omission.filter(|omission| matches!(omission, Omission::Standby | Omission::Unlisted));
-        BackendSummary {
-            step: candidate.and_then(|candidate| Some(candidate.view.as_ref()?.step.number())),
-            role: role.map(|role| <&str>::from(role).to_owned()),
-            ..summarize_backend(state, key, backend, &notes)
-        }
-    };
-    // Ignored claims and Services that are not in the index have entries of their own.
-    let without_backend = |note: &Note| {
-        let cluster = note.cluster?;
-        let category = note.category();
-        let backend_state = match category {
-            Category::NotExported if !backends.iter().any(|backend| backend.cluster == cluster) => {
-                ServiceState::NotExported
-            }
-            Category::OutsideZones | Category::Excluded => ServiceState::NotExported,
-            _ if category.is_claim_problem() && !matches!(note.reason, Reason::ProbePort(_)) => ServiceState::Rejected,
-            _ => return None,
-        };
-        let cluster = state.cluster_name(cluster);
-        let reason = Some(note.to_string());
-        let exposure = "clusterOnly".into();
-        Some(BackendSummary { cluster, state: backend_state, reason, exposure, ..BackendSummary::default() })
-    };
-    let clusters: Vec<_> = backends.iter().map(summary).chain(notes.iter().filter_map(without_backend)).collect();
-    let is_overlap = |note: &&Note| matches!(note.category(), Category::ReplacedByStatic | Category::Occluded);
-    let overlaps = notes.iter().filter(is_overlap).map(|note| notes::sentence(state, key, note));
+        clusters.push(summarize_backend(state, key, backend, candidate, &notes));
+    }
+    clusters.extend(notes.iter().filter_map(|note| summarize_note(state, note, &backends)));
+
+    let overlaps = notes
+        .iter()
+        .filter(|note| matches!(note.category(), Category::ReplacedByStatic | Category::Occluded))
+        .map(|note| notes::sentence(state, key, note));
     let (namespace, name, omissions) = match key {
         FederatedKey::Service(key) => (Some(key.namespace.to_string()), key.name.to_string(), Vec::new()),
         FederatedKey::Host(host) => (None, host.to_string(), overlaps.collect()),
@@ -366,37 +372,72 @@ fn summarize(state: &Inspector<'_>, key: &FederatedKey, service: Option<&Federat
     })
 }
 
+/// Returns an entry for a note on an ignored claim, or on a Service that is not in the index. Neither has a backend. Returns
+/// `None` for other notes.
+fn summarize_note(state: &Inspector<'_>, note: &Note, backends: &[ClusterBackend]) -> Option<BackendSummary> {
+    let cluster = note.cluster?;
+    let category = note.category();
+    let has_backend = backends.iter().any(|backend| backend.cluster == cluster);
+    let backend_state = match category {
+        Category::NotExported if !has_backend => ServiceState::NotExported,
+        Category::OutsideZones | Category::Excluded => ServiceState::NotExported,
+        _ if category.is_claim_problem() && !matches!(note.reason, Reason::ProbePort(_)) => ServiceState::Rejected,
+        _ => return None,
+    };
+    Some(BackendSummary {
+        cluster: state.cluster_name(cluster),
+        state: backend_state,
+        reason: Some(note.to_string()),
+        exposure: "clusterOnly".into(),
+        ..BackendSummary::default()
+    })
+}
+
 /// Returns the numbers of a backend's probed addresses that are up, suspect and down.
 fn count_verdicts(state: &Inspector<'_>, key: &FederatedKey, backend: &ClusterBackend) -> [usize; 3] {
     let cluster = &state.control.config().cluster(backend.cluster).name;
-    let probed = state.control.probed_addresses(key).into_iter();
-    let probed = Vec::from_iter(probed.filter(|(address, _)| address.cluster == *cluster));
+    let mut probed = state.control.probed_addresses(key);
+    probed.retain(|(address, _)| address.cluster == *cluster);
+
     let mut counts = [0; 3];
-    for probes in probed.chunk_by(|(one, _), (other, _)| (&one.host, one.port) == (&other.host, other.port)) {
-        counts[probes.iter().map(|(_, state)| state.health()).max().unwrap_or_default() as usize] += 1;
+    // An address can have the shared probe and the service's own. It counts once, with the worse verdict.
+    for probes in probed.chunk_by(|(left, _), (right, _)| left.host == right.host && left.port == right.port) {
+        let worst: Health = probes.iter().map(|(_, state)| state.health()).max().unwrap_or_default();
+        counts[worst as usize] += 1;
     }
     counts
 }
 
+/// Returns the highest utilisation that is reported for a backend or for the Services behind it, or else that of its cluster.
+fn backend_load(state: &Inspector<'_>, key: &FederatedKey, backend: &ClusterBackend) -> Option<f64> {
+    let loads = state.control.loads();
+    let routed = backend.routed_services().iter().cloned().map(FederatedKey::from);
+    let highest = routed
+        .chain([key.clone()])
+        .filter_map(|key| loads.load(&LoadSubject::Service(backend.cluster, key), state.now))
+        .map(|load| load.fraction())
+        .reduce(f64::max);
+    highest.or_else(|| Some(loads.load(&LoadSubject::Cluster(backend.cluster), state.now)?.fraction()))
+}
+
+/// Returns the state of a backend. `candidate` is its entry in the record table, and `notes` are those of its service.
 fn summarize_backend(
     state: &Inspector<'_>,
     key: &FederatedKey,
     backend: &ClusterBackend,
+    candidate: Option<&CandidateExplanation>,
     notes: &[Note],
 ) -> BackendSummary {
     let config = state.control.config();
     let loads = state.control.loads();
-    let now = state.now;
-    let cluster = config.cluster(backend.cluster);
-    let whole = LoadSubject::Cluster(backend.cluster);
     let directives = state.control.directives();
+    let cluster = config.cluster(backend.cluster);
+
     let effect = directives.backend_effect(key, backend);
-    let of_cluster = loads.shedding(&whole).combine(directives.effect(&whole).shedding());
-    let shed = backend_shedding(loads, directives, key, backend).combine(of_cluster);
-    let routed = backend.routed_services().iter().cloned().map(FederatedKey::from);
-    let own_loads =
-        routed.chain([key.clone()]).filter_map(|key| loads.load(&LoadSubject::Service(backend.cluster, key), now));
-    let load = own_loads.map(|load| load.fraction()).reduce(f64::max);
+    let whole_cluster = LoadSubject::Cluster(backend.cluster);
+    let cluster_shedding = loads.shedding(&whole_cluster).combine(directives.effect(&whole_cluster).shedding());
+    let shed = backend_shedding(loads, directives, key, backend).combine(cluster_shedding);
+
     let addresses = match backend.exposure {
         Exposure::LoadBalancer => IngressAddresses::new(backend, cluster).internal,
         Exposure::ClusterOnly => Vec::new(),
@@ -408,25 +449,39 @@ fn summarize_backend(
             (Some(backend.pods.len()), addresses.take(MAX_POD_ADDRESSES).collect())
         }
     };
+
     let [up, suspect, down] = count_verdicts(state, key, backend);
     // An address that only clients inside clusters get is no problem.
-    let missing = notes::find(notes, backend.cluster, &[Category::NotExported, Category::NoAddress]);
-    let missing =
-        missing.filter(|note| !matches!(note.reason, Reason::OnlyInsideClusters { .. } | Reason::InternalLoadBalancer));
+    let missing = notes::find(notes, backend.cluster, &[Category::NotExported, Category::NoAddress])
+        .filter(|note| !matches!(note.reason, Reason::OnlyInsideClusters { .. } | Reason::InternalLoadBalancer));
     let has_no_address = addresses.is_empty() && (missing.is_some() || inside.is_empty());
-    let backend_state = match effect.forced_up {
-        _ if missing.is_some_and(|note| note.category() == Category::NotExported) => ServiceState::NotExported,
-        false if down > 0 && up + suspect == 0 => ServiceState::Down,
-        _ if !backend.ready => ServiceState::NotReady,
-        _ if matches!(missing, Some(Note { reason: Reason::Withheld { .. }, .. })) => ServiceState::Withheld,
-        _ if has_no_address => ServiceState::NotReady,
-        false if down + suspect > 0 => ServiceState::Suspect,
-        _ if state.control.cluster(backend.cluster).is_mass_unready => ServiceState::Suspect,
-        _ if shed.overloaded => ServiceState::Overloaded,
-        _ if effect.drained => ServiceState::Drained,
-        _ if shed.fraction > 0 => ServiceState::Shedding,
-        _ => ServiceState::Healthy,
+    // `force-up` overrides the verdicts of the probes.
+    let is_down = !effect.forced_up && down > 0 && up + suspect == 0;
+    let is_suspect = !effect.forced_up && down + suspect > 0;
+    let backend_state = if missing.is_some_and(|note| note.category() == Category::NotExported) {
+        ServiceState::NotExported
+    } else if is_down {
+        ServiceState::Down
+    } else if !backend.ready {
+        ServiceState::NotReady
+    } else if missing.is_some_and(|note| matches!(note.reason, Reason::Withheld { .. })) {
+        ServiceState::Withheld
+    } else if has_no_address {
+        ServiceState::NotReady
+    } else if is_suspect || state.control.cluster(backend.cluster).is_mass_unready {
+        ServiceState::Suspect
+    } else if shed.overloaded {
+        ServiceState::Overloaded
+    } else if effect.drained {
+        ServiceState::Drained
+    } else if shed.fraction > 0 {
+        ServiceState::Shedding
+    } else {
+        ServiceState::Healthy
     };
+
+    let omission = candidate.and_then(|candidate| candidate.role.band.err());
+    let role = omission.filter(|omission| matches!(omission, Omission::Standby | Omission::Unlisted));
     BackendSummary {
         cluster: cluster.name.to_string(),
         state: backend_state,
@@ -443,9 +498,10 @@ fn summarize_backend(
         up,
         suspect,
         down,
-        load: load.or_else(|| loads.load(&whole, now).map(|load| load.fraction())),
+        load: backend_load(state, key, backend),
         shed_percent: percent(shed.fraction),
-        ..BackendSummary::default()
+        step: candidate.and_then(|candidate| Some(candidate.view.as_ref()?.step.number())),
+        role: role.map(|role| <&str>::from(role).to_owned()),
     }
 }
 

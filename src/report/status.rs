@@ -12,8 +12,7 @@ use signpost_core::index::ObjectKind;
 use signpost_core::load::LoadSubject;
 use signpost_core::model::health::ProbedAddress;
 use signpost_core::model::{ClusterId, Health, Label, Reason, count_of};
-use signpost_core::settings::{Listener, Schema, ZoneConfig};
-use signpost_kube::Expiry;
+use signpost_core::settings::Schema;
 
 pub use self::control_plane::ControlPlaneStatus;
 use super::directives::DirectiveStatus;
@@ -157,36 +156,47 @@ impl ServerStatus {
         let config = state.control.config();
         let now = state.now;
         let voters = state.control.health().map(HealthMonitor::voters).unwrap_or_default();
-        let zone =
-            |zone: &ZoneConfig| ZoneStatus { name: zone.name.to_string(), schema: schema_word(zone.schema).to_owned() };
-        let listener = |listener: &Listener| ListenerStatus {
+        let zones = config
+            .zones
+            .iter()
+            .map(|zone| ZoneStatus { name: zone.name.to_string(), schema: schema_word(zone.schema).to_owned() });
+        let listeners = config.listeners.iter().map(|listener| ListenerStatus {
             address: describe_address(listener),
             view: describe_view(listener.policy.view, config),
-        };
-        let clusters = config.clusters_with_ids().zip(notes::claim_problems(state));
-        let mut clusters =
-            Vec::from_iter(clusters.map(|((id, _), claims)| ClusterStatus::new(state, id, &voters, claims)));
+        });
+
+        let mut clusters = Vec::new();
+        for ((id, _), claim_problem) in config.clusters_with_ids().zip(notes::claim_problems(state)) {
+            clusters.push(ClusterStatus::new(state, id, &voters, claim_problem));
+        }
         for (id, note) in notes::unserved_hosts(state) {
             clusters[id.index()].notes.push(note);
         }
+
+        let mut problems = Vec::new();
+        match state.control.hostnames().unresolved_count() {
+            0 => {}
+            1 => problems.push("a load balancer's host name cannot be resolved".to_owned()),
+            count => problems.push(format!("{count} host names of load balancers cannot be resolved")),
+        }
+        if let Some(problem) = state.control.health().and_then(misconfigured_probes) {
+            problems.push(problem);
+        }
+
+        let census = state.control.publisher().census();
+        let name_states = NameState::ALL.map(|wanted| (wanted, census.count(|name| name.state() == Some(wanted))));
         let directives = state.control.directives().tracked(now);
-        let unresolved = match state.control.hostnames().unresolved_count() {
-            0 => None,
-            1 => Some("a load balancer's host name cannot be resolved".to_owned()),
-            count => Some(format!("{count} host names of load balancers cannot be resolved")),
-        };
-        let names_in = |wanted| (wanted, state.control.publisher().census().count(|name| name.state() == Some(wanted)));
         ServerStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             instance: instance_name(),
             uptime_seconds: now.0.as_secs(),
             not_ready: Vec::new(),
             warnings: if config.is_publishing { Vec::new() } else { strings(config.location_warnings()) },
-            zones: config.zones.iter().map(zone).collect(),
-            listeners: config.listeners.iter().map(listener).collect(),
-            problems: unresolved.into_iter().chain(state.control.health().and_then(misconfigured_probes)).collect(),
+            zones: zones.collect(),
+            listeners: listeners.collect(),
+            problems,
             names: state.control.publisher().name_count() as u64,
-            name_states: NameState::ALL.map(names_in).into(),
+            name_states: name_states.into(),
             clusters,
             health: state.control.health().map(HealthSummary::new),
             directives: directives.iter().map(|tracked| DirectiveStatus::new(state, tracked)).collect(),
@@ -219,16 +229,16 @@ impl fmt::Display for ServerStatus {
             reasons => format!("not ready: {}", reasons.join(", ")),
         };
         writeln!(f, "signpost {}, up {}, {ready}", self.version, age(self.uptime_seconds as f64))?;
-        let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
         let zones = self.zones.iter().map(|zone| format!("{} ({})", zone.name, zone.schema));
         let hosts = if self.zones.iter().any(|zone| zone.schema == "hosts") { "hosts, " } else { "" };
         let names = count_of(self.names, "name");
-        writeln!(f, "zones      {}; {names} of {hosts}services and namespaces", list(zones.collect()))?;
+        writeln!(f, "zones      {}; {names} of {hosts}services and namespaces", list_or_none(zones.collect()))?;
         let listeners = self.listeners.iter().map(|listener| format!("{} {}", listener.address, listener.view));
-        writeln!(f, "listeners  {}", list(listeners.collect()))?;
+        writeln!(f, "listeners  {}", list_or_none(listeners.collect()))?;
         if let Some(health) = &self.health {
             writeln!(f, "health     {health}")?;
         }
+
         for warning in &self.warnings {
             writeln!(f, "warning    {warning}")?;
         }
@@ -239,24 +249,42 @@ impl fmt::Display for ServerStatus {
             writeln!(f, "problem    {problem}")?;
         }
         for cluster in &self.clusters {
-            cluster.problems.iter().try_for_each(|problem| writeln!(f, "problem    {}: {problem}", cluster.name))?;
+            for problem in &cluster.problems {
+                writeln!(f, "problem    {}: {problem}", cluster.name)?;
+            }
         }
         for cluster in &self.clusters {
-            cluster.notes.iter().try_for_each(|note| writeln!(f, "note       {}: {note}", cluster.name))?;
+            for note in &cluster.notes {
+                writeln!(f, "note       {}: {note}", cluster.name)?;
+            }
         }
-        for (cluster, text) in self.clusters.iter().filter_map(|cluster| Some((&cluster.name, cluster.latency()?))) {
-            writeln!(f, "latency    {cluster}: {text}")?;
+        for cluster in &self.clusters {
+            if let Some(text) = cluster.latency() {
+                writeln!(f, "latency    {}: {text}", cluster.name)?;
+            }
         }
         writeln!(f)?;
-        let head = ["CLUSTER", "STATE", "LAST CONTACT", "LOCATION", "SERVICES", "SLICES", "VOTERS", "ROUTES"];
+
+        let routes = if self.clusters.iter().any(|cluster| cluster.routes.is_some()) { "ROUTES" } else { "" };
+        let head = ["CLUSTER", "STATE", "LAST CONTACT", "LOCATION", "SERVICES", "SLICES", "VOTERS", routes];
         let mut rows = vec![head.map(str::to_owned)];
-        if self.clusters.iter().all(|cluster| cluster.routes.is_none()) {
-            rows[0][7].clear();
-        }
         rows.extend(self.clusters.iter().map(ClusterStatus::row));
         columns(f, "", &rows)?;
-        self.federation.iter().try_for_each(|federation| write!(f, "\n{federation}"))
+
+        if let Some(federation) = &self.federation {
+            write!(f, "\n{federation}")?;
+        }
+        Ok(())
     }
+}
+
+/// Returns the number of Gateway API routes and Ingresses in a cluster.
+fn count_routes(state: &Inspector<'_>, cluster: ClusterId) -> u64 {
+    ROUTE_KINDS.iter().map(|kind| state.control.index().count(cluster, *kind) as u64).sum()
+}
+
+fn list_or_none(items: Vec<String>) -> String {
+    if items.is_empty() { "none".to_owned() } else { items.join(", ") }
 }
 
 impl ClusterStatus {
@@ -271,25 +299,41 @@ impl ClusterStatus {
         let (services, slices) = state.control.index().counts(id);
         let from_snapshot = state.control.cluster(id).snapshot_time();
         let coordinates = cluster.region.as_ref().and_then(|region| config.location.coordinates(region));
-        let failures = state.control.health().map(|health| ClusterFailures::new(health, &cluster.name));
-        let ClusterFailures { has_failed, problems, note } = failures.unwrap_or_default();
-        // Many clusters only have Ingresses, and the gateways of clouds have no Service. Neither is a problem.
-        let missing =
-            state.source(id).missing_kinds(cluster).into_iter().chain(state.control.index().gateway_notes(id));
-        let (harmless, missing): (Vec<_>, _) =
-            missing.partition(|reason| matches!(reason, Reason::NoGatewayApi { .. } | Reason::NoGatewayService { .. }));
-        // Every cluster has a certificate authority, which usually lasts ten years.
-        let is_shown = |expiry: &&Expiry| expiry.is_near || expiry.credential != "certificate_authority";
-        let (expiring, lasting): (Vec<_>, Vec<_>) =
-            state.source(id).expiries().iter().filter(is_shown).cloned().partition(|expiry| expiry.is_near);
         let times = state.control.latency().between_clusters().from(id);
-        let wait = state.control.waits().running(&cluster.name, state.now).map(|(count, longest)| {
-            format!(
-                "waits up to {} more to return for {} (step 2)",
-                age(longest.as_secs_f64()),
-                count_of(count, "name")
-            )
-        });
+        let failures =
+            state.control.health().map(|health| ClusterFailures::new(health, &cluster.name)).unwrap_or_default();
+
+        let mut reasons = state.source(id).missing_kinds(cluster);
+        reasons.extend(state.control.index().gateway_notes(id));
+        // Many clusters only have Ingresses, and the gateways of clouds have no Service. Neither is a problem.
+        let (harmless, missing): (Vec<_>, Vec<_>) = reasons
+            .into_iter()
+            .partition(|reason| matches!(reason, Reason::NoGatewayApi { .. } | Reason::NoGatewayService { .. }));
+
+        let mut problems = failures.problems;
+        problems.extend(notes::cluster_problems(state, id, missing));
+        if let Some(problem) = claim_problem {
+            problems.push(problem);
+        }
+
+        let mut notes = strings(harmless);
+        if let Some(note) = failures.note {
+            notes.push(note);
+        }
+        if let Some((count, longest)) = state.control.waits().running(&cluster.name, state.now) {
+            let longest = age(longest.as_secs_f64());
+            notes.push(format!("waits up to {longest} more to return for {} (step 2)", count_of(count, "name")));
+        }
+
+        for expiry in state.source(id).expiries().iter() {
+            if expiry.is_near {
+                problems.push(expiry.to_string());
+            } else if expiry.credential != "certificate_authority" {
+                // Every cluster has a certificate authority, which usually lasts ten years and is not worth a note.
+                notes.push(expiry.to_string());
+            }
+        }
+
         ClusterStatus {
             name: cluster.name.to_string(),
             state: match (from_snapshot, state.control.index().is_synced(id)) {
@@ -300,7 +344,7 @@ impl ClusterStatus {
             peer: cluster.source.peer().map(|link| link.address.clone()),
             snapshot_time: from_snapshot.map(|written| written.to_string()),
             contact_age_seconds: state.seconds_since(state.source(id).last_contact()),
-            failed: has_failed,
+            failed: failures.has_failed,
             failing_addresses: state.control.health().map_or(0, |health| health.failing_count(&cluster.name)),
             absent: state.control.is_absent(id),
             unresponsive: state.control.cluster(id).is_unresponsive,
@@ -311,16 +355,9 @@ impl ClusterStatus {
             drained: state.control.directives().effect(&LoadSubject::Cluster(id)).drained,
             services: services as u64,
             endpoint_slices: slices as u64,
-            routes: cluster
-                .hosts
-                .then(|| ROUTE_KINDS.map(|kind| state.control.index().count(id, kind) as u64).iter().sum()),
-            problems: problems
-                .into_iter()
-                .chain(notes::cluster_problems(state, id, missing))
-                .chain(claim_problem)
-                .chain(strings(expiring))
-                .collect(),
-            notes: strings(harmless).into_iter().chain(note).chain(wait).chain(strings(lasting)).collect(),
+            routes: cluster.hosts.then(|| count_routes(state, id)),
+            problems,
+            notes,
             voter: voters.iter().find(|voter| voter.cluster == cluster.name).map(|voter| VoterReplicas {
                 counted: voter.ballots as u64,
                 ballot_age_seconds: state.seconds_since(voter.last_ballot),
@@ -331,40 +368,43 @@ impl ClusterStatus {
 
     /// Describes what was measured from this cluster, if anything.
     fn latency(&self) -> Option<String> {
+        if self.round_trip_milliseconds.is_empty() {
+            return None;
+        }
         let times = self.round_trip_milliseconds.iter().map(|(to, time)| format!("{time} ms to {to}"));
-        Some(times.collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
+        Some(times.collect::<Vec<_>>().join(", "))
     }
 
     fn row(&self) -> [String; 8] {
-        let dash = || "-".to_owned();
         let mut state = match (self.state, &self.snapshot_time) {
             (SyncState::FromSnapshot, Some(time)) => format!("from snapshot of {time}"),
             (SyncState::FromSnapshot, None) => "from snapshot".to_owned(),
             (SyncState::Synced, _) => "synced".to_owned(),
             (SyncState::NotSynced, _) => "not synced".to_owned(),
         };
-        for (_, flag) in [
+        let flags = [
             (self.peer.is_some(), ", peer"),
             (self.failed, ", failed"),
             (self.absent, ", its names are NXDOMAIN"),
             (self.unresponsive, ", unresponsive"),
             (self.drained, ", drained"),
-        ]
-        .iter()
-        .filter(|(on, _)| *on)
-        {
-            state += flag;
+        ];
+        for (applies, flag) in flags {
+            if applies {
+                state += flag;
+            }
         }
+
         let location = self.region.iter().chain(&self.availability_zones).cloned().collect::<Vec<_>>();
         let voters = self.voter.as_ref().map(|voter| voter.counted.to_string());
         [
             self.name.clone(),
             state,
             ago(self.contact_age_seconds),
-            if location.is_empty() { dash() } else { location.join(" ") },
+            if location.is_empty() { "-".to_owned() } else { location.join(" ") },
             self.services.to_string(),
             self.endpoint_slices.to_string(),
-            voters.unwrap_or_else(dash),
+            voters.unwrap_or_else(|| "-".to_owned()),
             self.routes.map(|routes| routes.to_string()).unwrap_or_default(),
         ]
     }
@@ -430,48 +470,68 @@ struct ClusterFailures {
 
 impl ClusterFailures {
     fn new(health: &HealthMonitor, cluster: &Label) -> ClusterFailures {
-        // First address and number of addresses by reason. `None`: they are down.
-        let mut groups = BTreeMap::new();
+        // The key `None` stands for the addresses that are down.
+        let mut groups: BTreeMap<Option<KeptReason>, FailingGroup<'_>> = BTreeMap::new();
         let mut total = 0;
-        // A service's own probe has no result while it waits for the shared one.
-        let is_paused = |address: &ProbedAddress, state: &AddressState| {
-            address.service.is_some() && state.result.is_none() && state.health() == Health::Up
-        };
-        for (address, state) in health
-            .addresses()
-            .filter(|(one, state)| one.cluster == *cluster && !is_paused(one, state) && !health.is_ignored(one, state))
-        {
+        for (address, state) in health.addresses().filter(|(address, _)| address.cluster == *cluster) {
+            // A service's own probe has no result while it waits for the shared one.
+            let is_paused = address.service.is_some() && state.result.is_none() && state.health() == Health::Up;
+            if is_paused || health.is_ignored(address, state) {
+                continue;
+            }
             total += 1;
             let reason = KeptReason::of(state, health);
             if reason.is_some() || state.health() == Health::Down {
-                groups.entry(reason).or_insert((address, 0)).1 += 1;
+                groups.entry(reason).or_insert(FailingGroup { reason, first: address, count: 0 }).count += 1;
             }
         }
-        let count = |reason| groups.get(&Some(reason)).map_or(0, |(_, count)| *count);
-        let failing: usize = groups.values().map(|(_, count)| count).sum();
-        let has_failed = failing == total && count(KeptReason::Reached) == 0 && count(KeptReason::NeverReached) < total;
-        let sentence = |(reason, (first, count)): (Option<KeptReason>, (&ProbedAddress, usize))| {
-            let step = match reason {
-                // Only a service's own probe can fail while the port accepts connections.
-                None | Some(KeptReason::TooFewVotes { .. }) if first.service.is_some() => " (step 3 if its port is up)",
-                None => " (step 5)",
-                Some(KeptReason::TooFewVotes { .. }) => " (step 4)",
-                Some(KeptReason::NeverReached | KeptReason::Reached) => "",
-            };
-            let failure = health.state(first).map(failure_suffix).unwrap_or_default();
-            let first = first.host_port();
-            let down = format!(
-                "down, so only names without a better cluster still get {}",
-                if count == 1 { "it" } else { "them" }
-            );
-            let subject = match count {
-                1 => format!("{first} fails and is"),
-                _ => format!("{count} of {total} addresses fail, such as {first}, and are"),
-            };
-            format!("{subject} {}{step}{failure}", reason.map_or(down, KeptReason::describe))
+
+        let failing: usize = groups.values().map(|group| group.count).sum();
+        let is_reached_by_others = groups.contains_key(&Some(KeptReason::Reached));
+        let never_reached = groups.remove(&Some(KeptReason::NeverReached));
+        // If no address was ever reached, a firewall is a more likely cause than a failure.
+        let was_reached = never_reached.as_ref().map_or(0, |group| group.count) < total;
+        ClusterFailures {
+            has_failed: failing == total && was_reached && !is_reached_by_others,
+            problems: groups.values().map(|group| group.describe(health, total)).collect(),
+            note: never_reached.map(|group| group.describe(health, total)),
+        }
+    }
+}
+
+/// Failing addresses of one cluster that answers treat in the same way.
+struct FailingGroup<'a> {
+    /// Reason why the addresses stay in the answers. `None`: they are down.
+    reason: Option<KeptReason>,
+    first: &'a ProbedAddress,
+    count: usize,
+}
+
+impl FailingGroup<'_> {
+    /// Returns the sentence for the status. `total` is the number of probed addresses in the cluster.
+    fn describe(&self, health: &HealthMonitor, total: usize) -> String {
+        let FailingGroup { reason, first, count } = *self;
+        let example = first.host_port();
+        let subject = match count {
+            1 => format!("{example} fails and is"),
+            _ => format!("{count} of {total} addresses fail, such as {example}, and are"),
         };
-        let note = groups.remove_entry(&Some(KeptReason::NeverReached)).map(sentence);
-        ClusterFailures { has_failed, problems: groups.into_iter().map(sentence).collect(), note }
+        let effect = match reason {
+            Some(reason) => reason.describe(),
+            None => {
+                let pronoun = if count == 1 { "it" } else { "them" };
+                format!("down, so only names without a better cluster still get {pronoun}")
+            }
+        };
+        let step = match reason {
+            // Only a service's own probe can fail while the port accepts connections.
+            None | Some(KeptReason::TooFewVotes { .. }) if first.service.is_some() => " (step 3 if its port is up)",
+            None => " (step 5)",
+            Some(KeptReason::TooFewVotes { .. }) => " (step 4)",
+            Some(KeptReason::NeverReached | KeptReason::Reached) => "",
+        };
+        let failure = health.state(first).map(failure_suffix).unwrap_or_default();
+        format!("{subject} {effect}{step}{failure}")
     }
 }
 
@@ -486,9 +546,10 @@ pub(super) enum KeptReason {
 impl KeptReason {
     /// Returns `None` if the address works or is down.
     pub(super) fn of(state: &AddressState, health: &HealthMonitor) -> Option<KeptReason> {
-        let if_up = if state.was_reached { KeptReason::Reached } else { KeptReason::NeverReached };
         match state.health() {
-            Health::Up => state.fails_here().then_some(if_up),
+            Health::Up if !state.fails_here() => None,
+            Health::Up if state.was_reached => Some(KeptReason::Reached),
+            Health::Up => Some(KeptReason::NeverReached),
             Health::Suspect => Some(KeptReason::TooFewVotes { down: state.tally.down, needed: health.votes_needed() }),
             Health::Down => None,
         }

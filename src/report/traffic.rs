@@ -56,7 +56,8 @@ impl RecentTraffic {
 impl TrafficCounts {
     fn add(&mut self, now: i64, cluster: String, answers: u64) {
         *self.totals.entry(cluster.clone()).or_default() += answers;
-        *self.steps.entry(now - now % STEP_SECONDS).or_default().entry(cluster).or_default() += answers;
+        let step = self.steps.entry(now - now % STEP_SECONDS).or_default();
+        *step.entry(cluster).or_default() += answers;
     }
 
     /// Drops old steps, and those that lie in the future because the clock was set back.
@@ -101,6 +102,7 @@ fn first_cluster(table: &PinnedTable<'_>, sample: &AnswerSample) -> Option<Strin
     Query::read(&mut decoder).ok()?;
     let view = table.view(sample.view, &sample.client, false);
     let context = table.full_client_context(view, ClientAddress::new(&sample.client, false));
+
     // Aliases of the zone file can come before the records of a service.
     let mut records = (0..header.counts.answers).map_while(|_| Record::read(&mut decoder).ok());
     let (record, service) = records.find_map(|record| {
@@ -109,11 +111,13 @@ fn first_cluster(table: &PinnedTable<'_>, sample: &AnswerSample) -> Option<Strin
         let service = explain_service(table, &owner, table.zone_at(table.find_zone(&owner)?), context)?;
         (!service.is_static).then_some((record, service))
     })?;
+
     // The address of a ServiceImport leads to all clusters.
-    let candidates = service.candidates.into_iter().filter(|own| !own.import);
-    let mut found = candidates.filter(|own| own.view.as_ref().is_some_and(|view| leads_to(&record.data, view)));
-    let first = found.next()?.name;
-    found.all(|other| other.name == first).then_some(first)
+    let candidates = service.candidates.into_iter().filter(|candidate| !candidate.import);
+    let mut matching =
+        candidates.filter(|candidate| candidate.view.as_ref().is_some_and(|view| leads_to(&record.data, view)));
+    let cluster = matching.next()?.name;
+    matching.all(|candidate| candidate.name == cluster).then_some(cluster)
 }
 
 fn leads_to(data: &RData, candidate: &CandidateView) -> bool {

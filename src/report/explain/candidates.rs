@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use hickory_proto::op::Message;
-use hickory_proto::rr::{RData, Record};
+use hickory_proto::rr::RData;
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation};
 use signpost_core::location::{DistanceRank, GeoLocation};
@@ -57,7 +57,11 @@ impl ExplainedCandidate {
     /// Returns the hostnames, or else the addresses, each with whether this answer contains it.
     pub fn targets(&self) -> Vec<(String, bool)> {
         if self.aliases.is_empty() {
-            return self.addresses.iter().map(|a| (a.to_string(), self.returned.contains(a))).collect();
+            return self
+                .addresses
+                .iter()
+                .map(|address| (address.to_string(), self.returned.contains(address)))
+                .collect();
         }
         self.aliases.iter().map(|name| (name.clone(), self.returned_aliases.contains(name))).collect()
     }
@@ -97,6 +101,27 @@ pub(super) struct ClientOrigin {
     pub is_equidistant: bool,
 }
 
+impl ClientOrigin {
+    /// Describes how near a candidate is, whose cluster is in `region`.
+    fn describe_distance(&self, candidate: &CandidateExplanation, region: Option<&str>) -> &'static str {
+        if let Some(name) = distance_name(candidate.distance) {
+            name
+        } else if self.cluster.as_ref().is_some_and(|cluster| cluster.as_str() == candidate.name) {
+            "cluster of this instance"
+        } else if self.milliseconds.contains_key(&candidate.name) {
+            "measured"
+        } else if !self.milliseconds.is_empty() {
+            "not measured"
+        } else if self.is_equidistant {
+            "equal distance"
+        } else if region.is_some() && self.region.as_deref() == region {
+            "same region"
+        } else {
+            "another region"
+        }
+    }
+}
+
 /// A service's backends, and diagnostic notes on the parts that are not served. They explain why an answer omits a cluster.
 pub(super) struct ClusterNotes<'a> {
     /// Configuration that the backends' cluster IDs refer to. During a reload, the answer table may use another one.
@@ -119,6 +144,12 @@ impl ClusterNotes<'_> {
             self.waits.get(&backend.cluster).map(|time| format!("waits {} more to return", age(time.as_secs_f64())));
         backend.shortfall().or(wait)
     }
+
+    /// Returns the text of the first note on `cluster` that is in `categories`, if the cluster has a backend.
+    fn note(&self, cluster: &str, categories: &[Category]) -> Option<String> {
+        let backend = self.backend(cluster)?;
+        notes::find(&self.notes, backend.cluster, categories).map(ToString::to_string)
+    }
 }
 
 /// Explains the rank of each candidate (backend of the service) in `message`, the answer to `request`. Candidates that the
@@ -135,8 +166,8 @@ pub(super) fn explain_candidates(
     let mut candidates: Vec<&CandidateExplanation> = service.candidates.iter().collect();
     candidates.sort_by_key(|candidate| {
         let band = candidate.role.band.ok();
-        let view = candidate.view.as_ref();
-        (band.is_none(), band, view.is_some_and(|v| v.unresponsive), &candidate.name)
+        let is_unresponsive = candidate.view.as_ref().is_some_and(|view| view.unresponsive);
+        (band.is_none(), band, is_unresponsive, &candidate.name)
     });
     candidates.iter().map(|candidate| explain_candidate(config, candidate, origin, request, &answer, known)).collect()
 }
@@ -151,45 +182,36 @@ fn explain_candidate(
 ) -> ExplainedCandidate {
     let cluster = config.clusters.iter().find(|cluster| cluster.name.as_str() == candidate.name);
     let region = cluster.and_then(|cluster| cluster.region.as_ref()).map(|region| &*region.0);
-    let round_trip_milliseconds = origin.milliseconds.get(&candidate.name).copied();
-    let distance = match distance_name(candidate.distance) {
-        None if origin.cluster.as_ref().is_some_and(|own| own.as_str() == candidate.name) => "cluster of this instance",
-        None if round_trip_milliseconds.is_some() => "measured",
-        None if !origin.milliseconds.is_empty() => "not measured",
-        None if origin.is_equidistant => "equal distance",
-        None if origin.region.is_some() && origin.region.as_deref() == region => "same region",
-        None => "another region",
-        Some(distance) => distance,
-    };
+    let distance = origin.describe_distance(candidate, region);
+
     let addresses = candidate.view.as_ref().map(|view| view.addresses.clone()).unwrap_or_default();
-    let returned: Vec<IpAddr> = answer.addresses.iter().copied().filter(|a| addresses.contains(a)).collect();
+    let returned: Vec<IpAddr> =
+        answer.addresses.iter().copied().filter(|address| addresses.contains(address)).collect();
     let aliases = candidate.view.as_ref().map(|view| view.aliases.clone()).unwrap_or_default();
     let returned_aliases: Vec<String> =
         aliases.iter().filter(|name| answer.hostnames.contains(name)).cloned().collect();
 
-    let backend = known.and_then(|known| known.backend(&candidate.name));
     let texts = OmissionTexts::new(candidate, request, known);
-    let ready = candidate.ready;
     let step = candidate.view.as_ref().map(|view| view.step);
     let band = candidate.role.band.ok();
-    let text = |omission| texts.of(omission);
     let mut reason = match candidate.role.band {
         Ok(band) => band_reason(candidate, band, distance, &texts),
-        Err(omission) => format!("omitted: {}", text(omission)),
+        Err(omission) => format!("omitted: {}", texts.of(omission)),
     };
     if band.is_some() && !aliases.is_empty() {
         reason += "; hostname of its load balancer instead of addresses";
     }
+    if let Some(step) = step
+        && step != Step::Working
+    {
+        reason += &format!("; step {}", step.number());
+    }
     let is_missing = band.is_some() && returned.is_empty() && returned_aliases.is_empty();
-    let cause = answer.wants_ipv4.filter(|_| is_missing).and_then(|v4| match candidate.role.omission(v4) {
-        Some(Omission::NoAddress) => None,
-        Some(omission) => Some(text(omission)),
-        None if candidate.view.as_ref().is_some_and(|view| view.has_share) => Some(text(Omission::NotDrawn)),
-        None if answer.one_cluster_per_answer => Some("a CNAME allows one cluster per answer"),
-        None => Some("limited by the answer mode or maxAnswers").filter(|_| !answer.addresses.is_empty()),
-    });
-    reason.extend(step.filter(|step| *step != Step::Working).map(|step| format!("; step {}", step.number())));
-    reason.extend(cause.map(|cause| format!("; not returned: {cause}")));
+    if is_missing && let Some(cause) = answer.why_missing(candidate, &texts) {
+        reason += &format!("; not returned: {cause}");
+    }
+
+    let backend = known.and_then(|known| known.backend(&candidate.name));
     ExplainedCandidate {
         cluster: candidate.name.clone(),
         band: band.map(usize::from),
@@ -198,8 +220,8 @@ fn explain_candidate(
         origin: backend.and_then(|backend| Some(backend.origin.as_deref()?.into())),
         distance: distance.to_owned(),
         distance_km: origin.region.as_deref().zip(region).and_then(|(from, to)| distance_km(config, from, to)),
-        round_trip_milliseconds,
-        ready,
+        round_trip_milliseconds: origin.milliseconds.get(&candidate.name).copied(),
+        ready: candidate.ready,
         weight: match (candidate.weight, &candidate.view) {
             // An included drained candidate counts with weight 1. Show the configured 0 instead.
             (0, _) | (_, None) => candidate.weight,
@@ -227,24 +249,19 @@ struct AnswerTargets {
 
 impl AnswerTargets {
     fn new(service: &ServiceExplanation, request: &ExplainRequest, message: &Message) -> AnswerTargets {
-        let hostname = |record: &Record| match &record.data {
-            RData::CNAME(name) => Some(name.to_string()),
-            RData::SRV(srv) => Some(srv.target.to_string()),
-            data => binding(data).map(|binding| binding.target_name.to_string()),
-        };
-        let records = || message.answers.iter().map(|record| &record.data);
+        let records = message.answers.iter().map(|record| &record.data);
+        let mut addresses: Vec<IpAddr> = records.clone().filter_map(RData::ip_addr).collect();
+        addresses.extend(records.clone().filter_map(binding).flat_map(hints));
+
         // Answer mode and maxAnswers apply only to the service's own name, not to single clusters and ports.
         let is_own_name = match service.key {
             FederatedKey::Service(_) => request.name.to_ascii_lowercase().starts_with(&format!("{}.", service.name)),
             FederatedKey::Host(_) => !request.name.starts_with('_'),
         };
-        let mut views = service.candidates.iter().filter_map(|c| c.view.as_ref());
+        let mut views = service.candidates.iter().filter_map(|candidate| candidate.view.as_ref());
         AnswerTargets {
-            addresses: records()
-                .filter_map(RData::ip_addr)
-                .chain(records().filter_map(binding).flat_map(hints))
-                .collect(),
-            hostnames: message.answers.iter().filter_map(hostname).collect(),
+            addresses,
+            hostnames: records.filter_map(target_name).collect(),
             wants_ipv4: match request.rtype.to_ascii_uppercase().as_str() {
                 "A" if is_own_name => Some(true),
                 "AAAA" if is_own_name => Some(false),
@@ -252,6 +269,29 @@ impl AnswerTargets {
             },
             one_cluster_per_answer: views.any(|view| !view.aliases.is_empty()),
         }
+    }
+
+    /// Returns the reason why this answer has no address of a candidate that has a band. Returns `None` if the query does not
+    /// ask for the service's addresses, or if the candidate has none of that family.
+    fn why_missing<'t>(&self, candidate: &CandidateExplanation, texts: &'t OmissionTexts) -> Option<&'t str> {
+        let has_share = candidate.view.as_ref().is_some_and(|view| view.has_share);
+        match candidate.role.omission(self.wants_ipv4?) {
+            Some(Omission::NoAddress) => None,
+            Some(omission) => Some(texts.of(omission)),
+            None if has_share => Some(texts.of(Omission::NotDrawn)),
+            None if self.one_cluster_per_answer => Some("a CNAME allows one cluster per answer"),
+            None if self.addresses.is_empty() => None,
+            None => Some("limited by the answer mode or maxAnswers"),
+        }
+    }
+}
+
+/// Returns the name to which a CNAME, SRV, HTTPS or SVCB record points.
+fn target_name(data: &RData) -> Option<String> {
+    match data {
+        RData::CNAME(name) => Some(name.to_string()),
+        RData::SRV(srv) => Some(srv.target.to_string()),
+        _ => binding(data).map(|binding| binding.target_name.to_string()),
     }
 }
 
@@ -269,21 +309,29 @@ impl OmissionTexts {
         request: &ExplainRequest,
         known: Option<&ClusterNotes<'_>>,
     ) -> OmissionTexts {
-        let backend = known.and_then(|known| known.backend(&candidate.name));
-        let note =
-            |categories: &[Category]| Some(notes::find(&known?.notes, backend?.cluster, categories)?.to_string());
-        let failed =
-            request.failed_clusters().any(|name| name == candidate.name).then(|| "assumed to have failed".to_owned());
-        let unready = failed.or_else(|| note(&[Category::NotReady])).unwrap_or_else(|| match backend {
-            Some(backend) if backend.is_starting => "no serving endpoint; SRV answers list the cluster last".to_owned(),
-            Some(_) | None => "no ready endpoint".to_owned(),
-        });
-        let no_address = match candidate.headless {
-            true => "no ready pod".to_owned(),
-            false => note(&[Category::NoAddress, Category::NotReady]).unwrap_or_else(|| "no address".to_owned()),
+        let cluster = candidate.name.as_str();
+        let backend = known.and_then(|known| known.backend(cluster));
+        let unready = if request.failed_clusters().any(|name| name == cluster) {
+            "assumed to have failed".to_owned()
+        } else if let Some(note) = known.and_then(|known| known.note(cluster, &[Category::NotReady])) {
+            note
+        } else if backend.is_some_and(|backend| backend.is_starting) {
+            "no serving endpoint; SRV answers list the cluster last".to_owned()
+        } else {
+            "no ready endpoint".to_owned()
         };
-        let last_resort = candidate.is_last_resort.then(|| "last group of fixed addresses".to_owned());
-        OmissionTexts { no_address, unready, reserve: last_resort.or_else(|| known?.reserve_reason(&candidate.name)) }
+        let no_address = if candidate.headless {
+            "no ready pod".to_owned()
+        } else {
+            let note = known.and_then(|known| known.note(cluster, &[Category::NoAddress, Category::NotReady]));
+            note.unwrap_or_else(|| "no address".to_owned())
+        };
+        let reserve = if candidate.is_last_resort {
+            Some("last group of fixed addresses".to_owned())
+        } else {
+            known.and_then(|known| known.reserve_reason(cluster))
+        };
+        OmissionTexts { no_address, unready, reserve }
     }
 
     fn of(&self, omission: Omission) -> &str {
@@ -317,6 +365,7 @@ fn band_reason(candidate: &CandidateExplanation, band: u8, distance: &str, texts
     if candidate.import {
         reasons.push("addresses of the ServiceImport".to_owned());
     }
+
     // The band of a suspect candidate does not depend on its load.
     let is_overloaded = view.band.is_overloaded() && (candidate.shedding.overloaded || !view.suspect);
     if candidate.mass_unready {
@@ -329,10 +378,13 @@ fn band_reason(candidate: &CandidateExplanation, band: u8, distance: &str, texts
     } else if candidate.shedding.fraction > 0 {
         reasons.push(format!("sheds {} %", percent(candidate.shedding.fraction)));
     }
+
     if !candidate.ready {
         reasons.push(format!("{}, failing open", texts.unready));
     }
-    if let Some(reserve) = texts.reserve.as_ref().filter(|_| view.step == Step::Reserve) {
+    if view.step == Step::Reserve
+        && let Some(reserve) = &texts.reserve
+    {
         reasons.push(format!("{reserve}, but no other cluster is better"));
     }
     if candidate.weight == 0 {

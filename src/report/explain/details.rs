@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use signpost_core::directives::TrackedDirective;
-use signpost_core::health::{AddressState, HealthMonitor};
+use signpost_core::health::HealthMonitor;
 use signpost_core::load::{LoadSource, LoadSubject};
-use signpost_core::model::health::{ProbedAddress, Vote};
+use signpost_core::model::health::ProbedAddress;
 use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey};
 
 use crate::report::directives::DirectiveStatus;
@@ -109,32 +109,76 @@ impl ServiceDetails {
         is_candidate: impl Fn(&str) -> bool,
     ) -> ServiceDetails {
         let Inspector { control, now, .. } = *state;
-        let backend_in = |id: ClusterId| backends.iter().find(|backend| backend.cluster == id);
-        let concerns = |tracked: &TrackedDirective<'_>| {
-            let routed = backend_in(tracked.cluster).map(ClusterBackend::routed_services);
-            let is_only_backend = |key: &FederatedKey| matches!(routed, Some([only]) if key.as_service() == Some(only));
-            tracked.directive.service.as_ref().is_none_or(|key| key == service || is_only_backend(key))
-        };
-        let directives = control.directives().tracked(now).into_iter().filter(concerns);
-        let clusters =
-            || control.config().clusters_with_ids().filter(|(_, cluster)| is_candidate(cluster.name.as_str()));
-        let unready_ports = |id: ClusterId| backend_in(id).into_iter().flat_map(|backend| &backend.unready_ports);
-        let contacts = clusters().filter(|(_, cluster)| cluster.is_watched()).map(|(id, cluster)| ClusterContact {
-            cluster: cluster.name.to_string(),
+        let mut details = ServiceDetails::default();
+        if let Some(health) = control.health() {
+            details.health = address_health(health, service, state);
+        }
+
+        for tracked in control.directives().tracked(now) {
+            if applies_to(&tracked, service, backend_in(backends, tracked.cluster)) {
+                details.directives.push(DirectiveStatus::new(state, &tracked));
+            }
+        }
+
+        for (id, cluster) in control.config().clusters_with_ids() {
+            if !is_candidate(cluster.name.as_str()) {
+                continue;
+            }
+            let backend = backend_in(backends, id);
+            details.loads.extend(published_loads(state, id, service, backend));
+            if cluster.is_watched() {
+                details.contacts.push(ClusterContact::new(state, id, backend));
+            }
+        }
+        details
+    }
+}
+
+impl ClusterContact {
+    fn new(state: &Inspector<'_>, id: ClusterId, backend: Option<&ClusterBackend>) -> ClusterContact {
+        let unready_ports = backend.into_iter().flat_map(|backend| &backend.unready_ports);
+        ClusterContact {
+            cluster: state.cluster_name(id),
             contact_age_seconds: state.seconds_since(state.source(id).last_contact()),
-            unresponsive: control.cluster(id).is_unresponsive,
+            unresponsive: state.control.cluster(id).is_unresponsive,
             link_problem: crate::source::peer::link_problem(state.source(id)),
-            snapshot_time: control.cluster(id).snapshot_time().map(|written| written.to_string()),
+            snapshot_time: state.control.cluster(id).snapshot_time().map(|written| written.to_string()),
             // Only named ports can be unready on their own, because an unnamed port is the only one.
-            unready_ports: strings(unready_ports(id).flat_map(|port| &port.name)),
-        });
-        ServiceDetails {
-            health: control.health().map(|health| address_health(health, service, state)).unwrap_or_default(),
-            directives: directives.map(|tracked| DirectiveStatus::new(state, &tracked)).collect(),
-            loads: clusters().flat_map(|(id, _)| published_loads(state, id, service, backend_in(id))).collect(),
-            contacts: contacts.collect(),
+            unready_ports: strings(unready_ports.flat_map(|port| &port.name)),
         }
     }
+}
+
+impl PublishedLoad {
+    /// Returns the load that `cluster` currently reports for `subject`, if any.
+    fn find(state: &Inspector<'_>, cluster: ClusterId, subject: LoadSubject) -> Option<PublishedLoad> {
+        let (load, origin) = state.control.loads().published(&subject, state.now)?;
+        let source = match (subject, origin) {
+            (LoadSubject::Service(_, FederatedKey::Host(_)), _) => "annotation of a route or Gateway".to_owned(),
+            (LoadSubject::Service(_, key), LoadSource::Annotation) => format!("annotation of {key}"),
+            (LoadSubject::Service(_, key), LoadSource::Object { .. }) => format!("ServiceLoad {key}"),
+            (LoadSubject::Cluster(_), _) => "ClusterLoad".to_owned(),
+        };
+        let expires_seconds = match origin {
+            LoadSource::Annotation => None,
+            LoadSource::Object { until } => Some((until - state.now).as_secs_f64()),
+        };
+        Some(PublishedLoad { cluster: state.cluster_name(cluster), load: load.fraction(), source, expires_seconds })
+    }
+}
+
+fn backend_in(backends: &[ClusterBackend], cluster: ClusterId) -> Option<&ClusterBackend> {
+    backends.iter().find(|backend| backend.cluster == cluster)
+}
+
+/// Reports whether a directive affects `service`, whose backend in the directive's cluster is `backend`.
+fn applies_to(tracked: &TrackedDirective<'_>, service: &FederatedKey, backend: Option<&ClusterBackend>) -> bool {
+    // A directive without a service applies to the whole cluster.
+    let Some(target) = &tracked.directive.service else { return true };
+    // A directive for a Service also applies to the host names that lead only to that Service.
+    let routed = backend.map(ClusterBackend::routed_services);
+    let is_only_backend = matches!(routed, Some([only]) if target.as_service() == Some(only));
+    target == service || is_only_backend
 }
 
 /// Returns the current utilisation values that a cluster reports for its backend of the service, for the backend Services
@@ -145,47 +189,42 @@ fn published_loads(
     service: &FederatedKey,
     backend: Option<&ClusterBackend>,
 ) -> Vec<PublishedLoad> {
-    let now = state.now;
-    let published = |subject: LoadSubject| {
-        let (load, origin) = state.control.loads().published(&subject, now)?;
-        Some(PublishedLoad {
-            cluster: state.cluster_name(cluster),
-            load: load.fraction(),
-            source: match (subject, origin) {
-                (LoadSubject::Service(_, FederatedKey::Host(_)), _) => "annotation of a route or Gateway".to_owned(),
-                (LoadSubject::Service(_, key), LoadSource::Annotation) => format!("annotation of {key}"),
-                (LoadSubject::Service(_, key), LoadSource::Object { .. }) => format!("ServiceLoad {key}"),
-                (LoadSubject::Cluster(_), _) => "ClusterLoad".to_owned(),
-            },
-            expires_seconds: match origin {
-                LoadSource::Annotation => None,
-                LoadSource::Object { until } => Some((until - now).as_secs_f64()),
-            },
-        })
-    };
     let routed = backend.into_iter().flat_map(ClusterBackend::routed_services).cloned().map(FederatedKey::from);
     let subjects = [service.clone()].into_iter().chain(routed).map(|key| LoadSubject::Service(cluster, key));
-    subjects.chain([LoadSubject::Cluster(cluster)]).filter_map(published).collect()
+    subjects
+        .chain([LoadSubject::Cluster(cluster)])
+        .filter_map(|subject| PublishedLoad::find(state, cluster, subject))
+        .collect()
 }
 
 /// Returns the addresses of a service with their verdicts and votes, as `signpost explain` shows them.
 fn address_health(health: &HealthMonitor, service: &FederatedKey, state: &Inspector<'_>) -> Vec<AddressHealth> {
+    let probed = state.control.probed_addresses(service).into_iter();
+    probed
+        .map(|(address, address_state)| AddressHealth {
+            cluster: address.cluster.to_string(),
+            address: address.host_port(),
+            probe: address_state.describe_probe(),
+            failure: address_state.failure.as_deref().map(str::to_owned),
+            misconfigured: health.is_misconfigured(address, address_state),
+            health: address_state.health().label().to_owned(),
+            effect: KeptReason::of(address_state, health).map(KeptReason::describe),
+            votes: votes_on(health, address, state),
+        })
+        .collect()
+}
+
+/// Returns the vote of each voter on `address`. Without voters, the only vote is that of this instance.
+fn votes_on(health: &HealthMonitor, address: &ProbedAddress, state: &Inspector<'_>) -> Vec<VoteStatus> {
     let voters = health.voters();
-    let now = state.now;
-    let vote_status = |(n, vote): (usize, Vote)| VoteStatus {
-        cluster: voters.get(n).map(|voter| voter.cluster.to_string()),
-        vote: vote.label().to_owned(),
-        ballot_age_seconds: voters.get(n).and_then(|voter| voter.last_ballot).map(|at| (now - at).as_secs_f64()),
-    };
-    let describe = |(address, state): (&ProbedAddress, &AddressState)| AddressHealth {
-        cluster: address.cluster.to_string(),
-        address: address.host_port(),
-        probe: state.describe_probe(),
-        failure: state.failure.as_deref().map(str::to_owned),
-        misconfigured: health.is_misconfigured(address, state),
-        health: state.health().label().to_owned(),
-        effect: KeptReason::of(state, health).map(KeptReason::describe),
-        votes: health.votes(address).into_iter().enumerate().map(vote_status).collect(),
-    };
-    state.control.probed_addresses(service).into_iter().map(describe).collect()
+    let mut votes = Vec::new();
+    for (index, vote) in health.votes(address).into_iter().enumerate() {
+        let voter = voters.get(index);
+        votes.push(VoteStatus {
+            cluster: voter.map(|voter| voter.cluster.to_string()),
+            vote: vote.label().to_owned(),
+            ballot_age_seconds: state.seconds_since(voter.and_then(|voter| voter.last_ballot)),
+        });
+    }
+    votes
 }

@@ -9,7 +9,7 @@ use super::{
     AnswerText, CandidateOrigin, ClientLocation, ExplainedCandidate, ExplainedService, Explanation, UnexportedBackend,
 };
 use crate::report::status::MISCONFIGURED;
-use crate::report::{age, ago, columns};
+use crate::report::{age, ago, columns, strings};
 
 impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -78,9 +78,16 @@ impl fmt::Display for ClientLocation {
         }
         let Some(scope) = scope else { return Ok(()) };
         write!(f, ", scope /{scope}")?;
+        // All client subnets in a network of `subnet_bits` get one order, even if their locations differ.
         let subnet_bits = if address.is_ipv4() { SUBNET_BITS.0 } else { SUBNET_BITS.1 };
-        let is_divided = matched.as_ref().map_or(!is_equidistant, |matched| matched.prefix.prefix_len() > subnet_bits);
-        if is_divided { write!(f, ", clusters ordered as for most of the /{subnet_bits}") } else { Ok(()) }
+        let is_divided = match matched {
+            Some(matched) => matched.prefix.prefix_len() > subnet_bits,
+            None => !is_equidistant,
+        };
+        if is_divided {
+            write!(f, ", clusters ordered as for most of the /{subnet_bits}")?;
+        }
+        Ok(())
     }
 }
 
@@ -96,31 +103,16 @@ impl fmt::Display for ExplainedService {
             writeln!(f, "order      from clients[{n}], which matches this client")?;
         }
         writeln!(f)?;
+
         let head = ["BAND", "CLUSTER", "DISTANCE", "WEIGHT", "SHED", "READY", "ADDRESSES", "REASON"];
         let mut rows = vec![head.map(str::to_owned)];
-        for candidate in &self.candidates {
-            let dash = || "-".to_owned();
-            let mark = |(target, returned)| if returned { format!("{target}*") } else { target };
-            let targets: Vec<String> = candidate.targets().into_iter().map(mark).collect();
-            rows.push([
-                candidate.band.map_or_else(dash, |band| band.to_string()),
-                candidate.cluster.clone(),
-                match candidate.round_trip_milliseconds {
-                    Some(milliseconds) => format!("{milliseconds} ms"),
-                    None => candidate.distance_km.map_or_else(dash, |km| format!("{km} km")),
-                },
-                candidate.weight.to_string(),
-                format!("{} %", candidate.shed_percent),
-                if candidate.ready { "yes" } else { "no" }.to_owned(),
-                if targets.is_empty() { dash() } else { targets.join(" ") },
-                candidate.reason.clone(),
-            ]);
-        }
+        rows.extend(self.candidates.iter().map(candidate_row));
         columns(f, "  ", &rows)?;
         if self.candidates.iter().flat_map(ExplainedCandidate::targets).any(|(_, returned)| returned) {
             writeln!(f, "  * in this answer")?;
         }
         writeln!(f)?;
+
         let ServiceDetails { health, directives, loads, contacts } = &self.details;
         let origins =
             self.candidates.iter().filter_map(|candidate| Some((&candidate.cluster, candidate.origin.as_ref()?)));
@@ -140,17 +132,49 @@ impl fmt::Display for ExplainedService {
         for directive in directives {
             writeln!(f, "directive  {directive}")?;
         }
-        for AddressHealth { cluster, address, probe, health, failure, misconfigured, effect, votes } in health {
-            let votes: Vec<String> = votes.iter().map(ToString::to_string).collect();
-            writeln!(f, "health     {cluster} {address}: {health} (probe {probe}; votes: {})", votes.join(", "))?;
-            failure.iter().try_for_each(|reason| writeln!(f, "           the probe fails: {reason}"))?;
-            if *misconfigured {
-                writeln!(f, "           the probe {MISCONFIGURED}")?;
-            }
-            effect.iter().try_for_each(|effect| writeln!(f, "           {effect}"))?;
+        for address in health {
+            write_health(f, address)?;
         }
         writeln!(f)
     }
+}
+
+/// Returns the cells of a candidate in the table of candidates. A star marks the addresses that the answer contains.
+fn candidate_row(candidate: &ExplainedCandidate) -> [String; 8] {
+    let distance = match (candidate.round_trip_milliseconds, candidate.distance_km) {
+        (Some(milliseconds), _) => format!("{milliseconds} ms"),
+        (None, Some(km)) => format!("{km} km"),
+        (None, None) => "-".to_owned(),
+    };
+    let mut targets = Vec::new();
+    for (target, is_returned) in candidate.targets() {
+        targets.push(if is_returned { format!("{target}*") } else { target });
+    }
+    [
+        candidate.band.map_or("-".to_owned(), |band| band.to_string()),
+        candidate.cluster.clone(),
+        distance,
+        candidate.weight.to_string(),
+        format!("{} %", candidate.shed_percent),
+        if candidate.ready { "yes" } else { "no" }.to_owned(),
+        if targets.is_empty() { "-".to_owned() } else { targets.join(" ") },
+        candidate.reason.clone(),
+    ]
+}
+
+fn write_health(f: &mut fmt::Formatter<'_>, verdict: &AddressHealth) -> fmt::Result {
+    let AddressHealth { cluster, address, probe, health, failure, misconfigured, effect, votes } = verdict;
+    writeln!(f, "health     {cluster} {address}: {health} (probe {probe}; votes: {})", strings(votes).join(", "))?;
+    if let Some(reason) = failure {
+        writeln!(f, "           the probe fails: {reason}")?;
+    }
+    if *misconfigured {
+        writeln!(f, "           the probe {MISCONFIGURED}")?;
+    }
+    if let Some(effect) = effect {
+        writeln!(f, "           {effect}")?;
+    }
+    Ok(())
 }
 
 impl fmt::Display for CandidateOrigin {
@@ -177,7 +201,10 @@ impl fmt::Display for ClusterContact {
         if !unready_ports.is_empty() {
             write!(f, "; no ready endpoint for port {}", unready_ports.join(", "))?;
         }
-        if *unresponsive { write!(f, "; unresponsive") } else { Ok(()) }
+        if *unresponsive {
+            write!(f, "; unresponsive")?;
+        }
+        Ok(())
     }
 }
 
@@ -185,7 +212,10 @@ impl fmt::Display for PublishedLoad {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let PublishedLoad { cluster, load, source, expires_seconds } = self;
         write!(f, "{cluster}: {:.0} %, from {source}", 100.0 * load)?;
-        expires_seconds.map_or(Ok(()), |seconds| write!(f, ", expires in {}", age(seconds)))
+        if let Some(seconds) = expires_seconds {
+            write!(f, ", expires in {}", age(*seconds))?;
+        }
+        Ok(())
     }
 }
 
@@ -201,16 +231,18 @@ impl fmt::Display for VoteStatus {
 
 impl fmt::Display for AnswerText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let flags = [(self.authoritative, ", authoritative"), (self.truncated, ", truncated")];
-        let flags: String = flags.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
-        writeln!(f, "answer     {}{flags}", self.rcode)?;
-        for (title, records) in
-            [("", &self.answers), ("authority:", &self.authority), ("additional:", &self.additional)]
-        {
+        let authoritative = if self.authoritative { ", authoritative" } else { "" };
+        let truncated = if self.truncated { ", truncated" } else { "" };
+        writeln!(f, "answer     {}{authoritative}{truncated}", self.rcode)?;
+
+        let sections = [("", &self.answers), ("authority:", &self.authority), ("additional:", &self.additional)];
+        for (title, records) in sections {
             if !title.is_empty() && !records.is_empty() {
                 writeln!(f, "  {title}")?;
             }
-            records.iter().try_for_each(|record| writeln!(f, "  {record}"))?;
+            for record in records {
+                writeln!(f, "  {record}")?;
+            }
         }
         Ok(())
     }

@@ -62,12 +62,15 @@ impl ControlPlaneStatus {
             // Only the leader knows the state of objects in the members.
             status.objects.clear();
         }
+
         status.objects.sort_by_key(|object| Reverse(NoticeSeverity::of_object(object)));
         let more_objects = status.objects.len().saturating_sub(MAX_OBJECTS);
         status.objects.truncate(MAX_OBJECTS);
+
         status.namespaces.sort_by_key(|namespace| namespace.survives);
         let more_namespaces = status.namespaces.len().saturating_sub(MAX_OBJECTS);
         status.namespaces.truncate(MAX_OBJECTS);
+
         let states = status.objects.iter_mut().flat_map(|object| &mut object.clusters).map(|(_, state)| state);
         for state in states.chain(status.namespaces.iter_mut().map(|namespace| &mut namespace.reason)) {
             // The message of an API server could contain escape sequences for terminals.
@@ -94,15 +97,15 @@ impl fmt::Display for ControlPlaneStatus {
         if let Some(reason) = &status.paused {
             writeln!(f, "federation paused: {reason}")?;
         }
+
         let mut rows = vec![["FEDERATION MEMBER", "STATE", "OBJECTS", "WAITING", "ORPHANS"].map(str::to_owned)];
-        rows.extend(status.clusters.iter().map(|cluster| {
-            let counts = [cluster.objects, cluster.queued, cluster.orphans].map(|count| count.to_string());
-            let [objects, queued, orphans] = counts;
-            [cluster.name.clone(), describe(cluster).to_owned(), objects, queued, orphans]
-        }));
+        rows.extend(status.clusters.iter().map(member_row));
         columns(f, "", &rows)?;
-        let namespaces =
-            status.namespaces.iter().map(|one| [&one.name, one.survives.as_str(), &one.reason].map(str::to_owned));
+
+        let namespaces = status
+            .namespaces
+            .iter()
+            .map(|namespace| [&namespace.name, namespace.survives.as_str(), &namespace.reason].map(str::to_owned));
         table(f, ["NAMESPACE", "SURVIVES A CLUSTER LOSS", "REASON"], namespaces, more_namespaces)?;
         let objects = status.objects.iter().map(|object| [object_name(object), describe_clusters(object)]);
         table(f, ["FEDERATED OBJECT", "CLUSTERS"], objects, more_objects)
@@ -127,6 +130,16 @@ fn table<const N: usize>(
     Ok(())
 }
 
+fn member_row(cluster: &MemberSummary) -> [String; 5] {
+    [
+        cluster.name.clone(),
+        describe(cluster).to_owned(),
+        cluster.objects.to_string(),
+        cluster.queued.to_string(),
+        cluster.orphans.to_string(),
+    ]
+}
+
 fn describe(cluster: &MemberSummary) -> &'static str {
     match cluster {
         MemberSummary { is_dead: true, .. } => "dead",
@@ -143,10 +156,19 @@ fn object_name(object: &ObjectStatus) -> String {
 
 /// Returns a text with the object's state in each cluster where it is not synced, and the count of synced clusters.
 fn describe_clusters(object: &ObjectStatus) -> String {
-    let (synced, others): (Vec<_>, Vec<_>) =
-        object.clusters.iter().partition(|(_, state)| NoticeSeverity::of(state) == NoticeSeverity::Synced);
-    let others = others.iter().map(|(cluster, state)| format!("{cluster}: {state}"));
-    others.chain((!synced.is_empty()).then(|| format!("synced in {}", synced.len()))).collect::<Vec<_>>().join("; ")
+    let mut parts = Vec::new();
+    let mut synced = 0;
+    for (cluster, state) in &object.clusters {
+        if NoticeSeverity::of(state) == NoticeSeverity::Synced {
+            synced += 1;
+        } else {
+            parts.push(format!("{cluster}: {state}"));
+        }
+    }
+    if synced > 0 {
+        parts.push(format!("synced in {synced}"));
+    }
+    parts.join("; ")
 }
 
 #[cfg(test)]
