@@ -26,12 +26,15 @@ fn try_check(config: &Config, zone: &ZoneConfig, resolver: Option<SocketAddr>) -
     let search = zone.host_domain().to_string().trim_end_matches('.').to_owned();
     let filter = ServiceFilter { search, limit: Some(MAX_NAMES), ..ServiceFilter::default() };
     let page: ServicePage = Server::of(config).json("/services", filter)?;
+
     let served = page.services.iter().filter(|service| service.name_state.is_some());
     let mut found = 0_usize;
     let mut missing = Vec::new();
     for host in served.filter_map(|service| HostName::parse(&service.name).ok()) {
-        let own = config.host_zone(&host).filter(|own| own.name == zone.name);
-        let Some(record) = own.and_then(|zone| zone.alias_record(&host)) else { continue };
+        if config.host_zone(&host).is_none_or(|host_zone| host_zone.name != zone.name) {
+            continue;
+        }
+        let Some(record) = zone.alias_record(&host) else { continue };
         // Unlike the type CNAME, the type A shows a whole chain of aliases.
         let answer = query_udp(resolver, &[], &format!("{host}."), RecordType::A);
         let answer = answer.map_err(|error| format!("the resolver {resolver} does not answer ({error})"))?;
@@ -39,20 +42,19 @@ fn try_check(config: &Config, zone: &ZoneConfig, resolver: Option<SocketAddr>) -
         if !matches!(code, ResponseCode::NoError | ResponseCode::NXDomain) {
             return Err(format!("the resolver {resolver} answers {code} for {host}"));
         }
-        match answer.answers.iter().any(|alias| record.eq_ignore_ascii_case(&format!("{host}. CNAME {}", alias.data))) {
-            true => found += 1,
-            false => missing.push(record),
+        if answer.answers.iter().any(|alias| record.eq_ignore_ascii_case(&format!("{host}. CNAME {}", alias.data))) {
+            found += 1;
+        } else {
+            missing.push(record);
         }
     }
+
     let limit = if page.complete && page.matching <= MAX_NAMES { "" } else { " (further names were not checked)" };
-    Ok(match missing.is_empty() {
-        true => {
-            Finding::passed(format!("{resolver} finds the CNAME records of {}{limit}", count_of(found, "host name")))
-        }
-        false => Finding::warned(format!(
-            "clients do not reach this zone for {}{limit}: add `{}`",
-            count_of(missing.len(), "host name"),
-            missing.join("`, `")
-        )),
-    })
+    if missing.is_empty() {
+        let names = count_of(found, "host name");
+        return Ok(Finding::passed(format!("{resolver} finds the CNAME records of {names}{limit}")));
+    }
+    let names = count_of(missing.len(), "host name");
+    let records = missing.join("`, `");
+    Ok(Finding::warned(format!("clients do not reach this zone for {names}{limit}: add `{records}`")))
 }

@@ -76,14 +76,22 @@ impl CheckReport {
     fn check(&mut self, config: &Arc<Config>) {
         let zones = self.load_zones(config);
         self.warnings.extend(config.listener_warnings());
-        let certificates =
-            Certificates::load(&config.listeners).inspect_err(|error| self.add(false, error)).unwrap_or_default();
+        let certificates = match Certificates::load(&config.listeners) {
+            Ok(certificates) => certificates,
+            Err(error) => {
+                self.problems.push(error.to_string());
+                Certificates::default()
+            }
+        };
         self.warnings.extend(certificates.warnings());
         self.warnings.extend(config.location_warnings().iter().map(ToString::to_string));
         self.warnings.extend(config.order_warnings());
         let (geo_map, location_files) = daemon::read_location_files(config);
-        location_files.errors.iter().for_each(|error| self.add(error.is_warning(), error));
+        for error in &location_files.errors {
+            self.add(error.is_warning(), error);
+        }
         let contents = self.read_sources(config);
+
         // An invalid zone file could hide or add names in all zones, so the list would be wrong.
         if zones.len() < config.zones.len() {
             return;
@@ -103,7 +111,11 @@ impl CheckReport {
     }
 
     fn add(&mut self, is_warning: bool, finding: impl ToString) {
-        if is_warning { &mut self.warnings } else { &mut self.problems }.push(finding.to_string());
+        if is_warning {
+            self.warnings.push(finding.to_string());
+        } else {
+            self.problems.push(finding.to_string());
+        }
     }
 
     /// Loads all zone files and records their problems. Returns the valid zones.
@@ -113,7 +125,9 @@ impl CheckReport {
         for zone in &config.zones {
             match crate::config::zone_data(config, zone) {
                 Ok(data) => {
-                    self.problems.extend(signing::check_records(zone, &data).err());
+                    if let Err(problem) = signing::check_records(zone, &data) {
+                        self.problems.push(problem);
+                    }
                     zones.push(data);
                 }
                 Err(problem) => {
@@ -168,9 +182,13 @@ impl CheckReport {
 impl fmt::Display for CheckReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (prefix, lines) in [("problem: ", &self.problems), ("warning: ", &self.warnings), ("", &self.notes)] {
-            lines.iter().try_for_each(|line| writeln!(f, "{prefix}{line}"))?;
+            for line in lines {
+                writeln!(f, "{prefix}{line}")?;
+            }
         }
-        self.zones.iter().try_for_each(|zone| zone.fmt(f))?;
+        for zone in &self.zones {
+            write!(f, "{zone}")?;
+        }
         match self.problems.len() {
             0 => writeln!(f, "{} is valid", self.file.display()),
             count => writeln!(f, "{} has {}", self.file.display(), count_of(count, "problem")),
@@ -180,38 +198,51 @@ impl fmt::Display for CheckReport {
 
 impl ZoneReport {
     fn new(config: &Config, zone: &ZoneConfig, services: &[FederatedService]) -> ZoneReport {
-        let is_mcs = zone.schema == Schema::Mcs;
-        let report = |service: &FederatedService| {
-            let name = match &service.key {
-                FederatedKey::Service(key) if zone.schema != Schema::Hosts => {
-                    let apex = if is_mcs { zone.name.child(b"svc").ok()? } else { zone.name.clone() };
-                    service_name(&key.name, &key.namespace, &apex).ok()?.to_string()
-                }
-                FederatedKey::Host(host) if config.host_zone(host)?.name == zone.name => {
-                    zone.owner_of(host)?.to_string()
-                }
-                FederatedKey::Service(_) | FederatedKey::Host(_) => return None,
-            };
-            let imports = service.imports.iter().filter(|(_, import)| is_mcs && !import.addresses.is_empty());
-            let imports = imports.map(|(cluster, import)| ClusterReport {
-                cluster: config.cluster(*cluster).name.to_string(),
-                state: format!("ServiceImport {}, only for clients in the cluster", list(&import.addresses)),
-                origin: None,
-            });
-            let is_in_zone =
-                |backend: &&ClusterBackend| zone.schema == Schema::Hosts || is_exported_to(backend, zone.schema);
-            let backends =
-                service.backends.iter().filter(is_in_zone).map(|backend| ClusterReport::new(config, backend));
-            let clusters: Vec<ClusterReport> = imports.chain(backends).collect();
-            (!clusters.is_empty() || is_mcs && !service.imports.is_empty()).then_some(NameReport { name, clusters })
-        };
         let has_api_server = config.clusters.iter().any(|cluster| cluster.source.is_api_server());
         ZoneReport {
             name: zone.name.to_string(),
             kind: if zone.schema == Schema::Hosts { "host name" } else { "service" },
             complete: !has_api_server && config.cluster_secrets.is_none(),
-            names: services.iter().filter_map(report).collect(),
+            names: services.iter().filter_map(|service| NameReport::new(config, zone, service)).collect(),
         }
+    }
+}
+
+impl NameReport {
+    /// Returns `None` if `zone` does not serve the service.
+    fn new(config: &Config, zone: &ZoneConfig, service: &FederatedService) -> Option<NameReport> {
+        let is_mcs = zone.schema == Schema::Mcs;
+        let name = match &service.key {
+            FederatedKey::Service(key) if zone.schema != Schema::Hosts => {
+                let apex = if is_mcs { zone.name.child(b"svc").ok()? } else { zone.name.clone() };
+                service_name(&key.name, &key.namespace, &apex).ok()?.to_string()
+            }
+            FederatedKey::Host(host) if config.host_zone(host)?.name == zone.name => zone.owner_of(host)?.to_string(),
+            FederatedKey::Service(_) | FederatedKey::Host(_) => return None,
+        };
+
+        let mut clusters = Vec::new();
+        for (cluster, import) in &service.imports {
+            if is_mcs && !import.addresses.is_empty() {
+                clusters.push(ClusterReport {
+                    cluster: config.cluster(*cluster).name.to_string(),
+                    state: format!("ServiceImport {}, only for clients in the cluster", list(&import.addresses)),
+                    origin: None,
+                });
+            }
+        }
+        for backend in &service.backends {
+            if zone.schema == Schema::Hosts || is_exported_to(backend, zone.schema) {
+                clusters.push(ClusterReport::new(config, backend));
+            }
+        }
+
+        // A ServiceImport makes the name exist even if it has no address.
+        let is_imported = is_mcs && !service.imports.is_empty();
+        if clusters.is_empty() && !is_imported {
+            return None;
+        }
+        Some(NameReport { name, clusters })
     }
 }
 
@@ -228,7 +259,9 @@ impl fmt::Display for ZoneReport {
             writeln!(f, "  {name}")?;
             for ClusterReport { cluster, state, origin } in clusters {
                 writeln!(f, "    {cluster}: {state}")?;
-                origin.iter().try_for_each(|origin| writeln!(f, "      {origin}"))?;
+                if let Some(origin) = origin {
+                    writeln!(f, "      {origin}")?;
+                }
             }
         }
         Ok(())
@@ -248,7 +281,8 @@ impl ClusterReport {
 
 /// Reads the credentials for an API server without connecting to it.
 fn check_credentials<T>(loading: impl Future<Output = Result<T, signpost_kube::AccessError>>) -> Result<(), String> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
     let loaded = runtime.block_on(loading);
     runtime.shutdown_background();
     loaded.map(drop).map_err(|problem| problem.to_string())

@@ -32,6 +32,7 @@ pub async fn diagnose_cluster(
     if let Some(link) = cluster.source.peer() {
         return super::peer::check(&cluster.name, link, check_uid).await;
     }
+
     let mut findings = Vec::from_iter(check_context_name(cluster, clusters));
     let timing = Timing { read_timeout: Timing::default().request_timeout, ..Timing::default() };
     let api = match access::open(cluster.name.as_str(), &cluster.source, timing).await {
@@ -41,26 +42,24 @@ pub async fn diagnose_cluster(
             return findings;
         }
     };
-    findings.extend(api.expiries().await.iter().map(|expiry| match expiry.is_near {
-        true => Finding::warned(expiry.to_string()),
-        false => Finding::passed(expiry.to_string()),
-    }));
+    for expiry in api.expiries().await {
+        let text = expiry.to_string();
+        findings.push(if expiry.is_near { Finding::warned(text) } else { Finding::passed(text) });
+    }
+
     match api.server_time().await {
         Ok(date) => {
             findings.push(Finding::passed("its API server answers"));
-            let difference = date.map(|date| Timestamp::now().duration_since(date).as_secs_f64());
-            findings.extend(difference.filter(|seconds| seconds.abs() > MAX_CLOCK_DIFFERENCE).map(|seconds| {
-                Finding::warned(format!(
-                    "its clock and the local clock differ by {:.0} s: synchronise both, certificates and directives depend on them",
-                    seconds.abs()
-                ))
-            }));
+            if let Some(warning) = date.and_then(check_clock) {
+                findings.push(warning);
+            }
         }
         Err(error) => {
             findings.push(Finding::failed(describe_failure(&error)));
             return findings;
         }
     }
+
     // The entry of a hub only holds credentials. It may lead to the same API server as another entry.
     if !cluster.is_watched() {
         return findings;
@@ -72,11 +71,24 @@ pub async fn diagnose_cluster(
              apply config/rbac"
         )),
     });
-    findings.extend(check_leases(&api, cluster).await);
+    if let Some(warning) = check_leases(&api, cluster).await {
+        findings.push(warning);
+    }
     for kind in cluster.kinds() {
         findings.push(check_list_permission(&api, cluster, kind).await);
     }
     findings
+}
+
+/// Warns if the time that an API server has just reported differs from the local time.
+fn check_clock(server_time: Timestamp) -> Option<Finding> {
+    let seconds = Timestamp::now().duration_since(server_time).as_secs_f64().abs();
+    if seconds <= MAX_CLOCK_DIFFERENCE {
+        return None;
+    }
+    Some(Finding::warned(format!(
+        "its clock and the local clock differ by {seconds:.0} s: synchronise both, certificates and directives depend on them"
+    )))
 }
 
 /// Warns if the context of the cluster's kubeconfig is named after another one of `clusters`.
@@ -93,42 +105,56 @@ fn check_context_name(cluster: &ClusterConfig, clusters: &[ClusterConfig]) -> Op
 /// Returns `None` if the Leases cannot be listed, because the permission check reports that.
 async fn check_leases(api: &ApiClient, cluster: &ClusterConfig) -> Option<Finding> {
     let leases = collection(ObjectKind::Lease).in_namespace(cluster.vote_namespace.as_ref()?.as_str());
-    list_first(api, leases, MAX_LEASES).await.ok()?.iter().find_map(|lease| {
-        let lease: Value = serde_json::from_slice(lease.bytes()).ok()?;
-        let metadata = &lease["metadata"];
-        let renewed = lease["spec"]["renewTime"].as_str()?.parse().ok()?;
-        let replica = metadata["name"].as_str()?;
-        let other = metadata["annotations"][CLUSTER_ANNOTATION].as_str()?;
-        let is_current = Timestamp::now().duration_since(renewed) < MAX_LEASE_AGE;
-        (is_current && other != cluster.name.as_str()).then(|| {
-            Finding::warned(format!(
-                "the instance {replica:?} writes its votes for the cluster {other:?} to this API server: check whether \
-                 the kubeconfigs are swapped, here or at that instance"
-            ))
-        })
-    })
+    let leases = list_first(api, leases, MAX_LEASES).await.ok()?;
+    leases.iter().find_map(|lease| check_lease(lease, cluster))
+}
+
+/// Warns if a Lease is a current ballot for another cluster than `cluster`.
+fn check_lease(lease: &EncodedObject, cluster: &ClusterConfig) -> Option<Finding> {
+    let lease: Value = serde_json::from_slice(lease.bytes()).ok()?;
+    let metadata = &lease["metadata"];
+    let renewed = lease["spec"]["renewTime"].as_str()?.parse().ok()?;
+    let replica = metadata["name"].as_str()?;
+    let voter = metadata["annotations"][CLUSTER_ANNOTATION].as_str()?;
+    let is_current = Timestamp::now().duration_since(renewed) < MAX_LEASE_AGE;
+    if !is_current || voter == cluster.name.as_str() {
+        return None;
+    }
+    Some(Finding::warned(format!(
+        "the instance {replica:?} writes its votes for the cluster {voter:?} to this API server: check whether the \
+         kubeconfigs are swapped, here or at that instance"
+    )))
 }
 
 /// Returns the first `limit` objects of a collection.
 async fn list_first(api: &ApiClient, collection: Collection<'_>, limit: u32) -> Result<Vec<EncodedObject>, ApiError> {
     let mut objects = Vec::new();
-    let keep = |object| {
-        objects.extend((objects.len() < limit as usize).then_some(object));
+    let deadline = Instant::now() + api.timing().request_timeout;
+    let page = api.list_page(collection, Some(limit), None, deadline, |object| {
+        // A server may ignore the limit.
+        if objects.len() < limit as usize {
+            objects.push(object);
+        }
         Ok(())
-    };
-    api.list_page(collection, Some(limit), None, Instant::now() + api.timing().request_timeout, keep).await?;
+    });
+    page.await?;
     Ok(objects)
 }
 
 /// Checks whether enough clusters vote on health for a majority to remove a failed address from answers. Returns `None` if
 /// each instance decides alone, or if no cluster exports services.
 pub fn diagnose_voters(config: &Config) -> Option<Finding> {
-    config.health.as_ref().filter(|health| health.quorum == QuorumConfig::Majority)?;
-    let has_services = |cluster: &&ClusterConfig| cluster.export != ExportRule::Nothing;
-    config.clusters.iter().find(has_services)?;
+    if config.health.as_ref()?.quorum != QuorumConfig::Majority {
+        return None;
+    }
+    let exporters = Vec::from_iter(config.clusters.iter().filter(|cluster| cluster.export != ExportRule::Nothing));
+    if exporters.is_empty() {
+        return None;
+    }
+
     let voters = Voters {
         count: config.voters().len(),
-        have_services: config.clusters.iter().filter(has_services).any(|cluster| cluster.vote_namespace.is_some()),
+        have_services: exporters.iter().any(|cluster| cluster.vote_namespace.is_some()),
     };
     let count = count_of(voters.count, "voting cluster");
     let Some(WitnessAdvice { witnesses, benefit }) = voters.advice() else {
@@ -180,6 +206,7 @@ async fn check_list_permission(api: &ApiClient, cluster: &ClusterConfig, kind: O
             }
         }
     }
+
     let code = last_error.as_ref().and_then(ApiError::code).unwrap_or_default();
     let reason = last_error.map(|error| error.to_string()).unwrap_or_default();
     match (spec.requirement, code) {

@@ -25,20 +25,29 @@ pub(super) fn check(
     let resolver = resolver.ok_or_else(|| "the system has no resolver".to_owned());
     let Some(dnssec) = &zone.dnssec else {
         let records = resolver.and_then(|resolver| ask(resolver, &name.to_string(), RecordType::DS));
+        if records.unwrap_or_default().is_empty() {
+            return Vec::new();
+        }
         let text =
             "the parent has a DS record, so validating resolvers reject this unsigned zone: remove it, or set `dnssec`";
-        return Vec::from_iter(records.is_ok_and(|records| !records.is_empty()).then(|| Finding::failed(text)));
+        return vec![Finding::failed(text)];
     };
-    servers
-        .extend(resolver.clone().and_then(|resolver| find_name_servers(resolver, [name.clone()])).unwrap_or_default());
+
+    if let Ok(resolver) = resolver {
+        servers.extend(find_name_servers(resolver, [name.clone()]).unwrap_or_default());
+    }
     servers.sort();
     servers.dedup();
-    let check_server = |server: SocketAddr| match check_keys(server, name, &dnssec.keys, data.foreign_keys()) {
-        Ok(()) => Finding::passed(format!("{} has the keys of this instance", server.ip())),
-        Err(error) if ask(server, &name.to_string(), RecordType::SOA).is_err() => Finding::warned(error),
-        Err(error) => Finding::failed(error),
-    };
-    let mut findings = Vec::from_iter(servers.into_iter().map(check_server));
+    let mut findings = Vec::new();
+    for server in servers {
+        findings.push(match check_keys(server, name, &dnssec.keys, data.foreign_keys()) {
+            Ok(()) => Finding::passed(format!("{} has the keys of this instance", server.ip())),
+            // A server that does not answer at all cannot serve wrong keys.
+            Err(error) if ask(server, &name.to_string(), RecordType::SOA).is_err() => Finding::warned(error),
+            Err(error) => Finding::failed(error),
+        });
+    }
+
     match resolver.and_then(|resolver| parent_ds(resolver, name)) {
         Ok(parents) => findings.extend(parents.iter().map(|(server, ds)| check_ds(*server, ds, data, &dnssec.keys))),
         Err(error) => findings.push(Finding::warned(format!("DS record not checked: {error}"))),
@@ -48,7 +57,6 @@ pub(super) fn check(
 
 fn check_ds(server: SocketAddr, records: &[Record], data: &ZoneData, keys: &ZoneKeys) -> Finding {
     let zone = &data.apex;
-    let is_foreign = |ds: &Record| data.foreign_keys().iter().any(|key| dnssec::is_ds_of(&rdata(ds), zone, key));
     let server = format!("the parent's name server {}", server.ip());
     let wanted = keys.active.ds_record(zone);
     match keys.all().find(|key| records.iter().any(|record| is_ds_of(record, zone, key))) {
@@ -61,7 +69,7 @@ fn check_ds(server: SocketAddr, records: &[Record], data: &ZoneData, keys: &Zone
         None if records.is_empty() => {
             Finding::warned(format!("{server} has no DS record, so nobody validates: add {wanted}"))
         }
-        None if records.iter().any(is_foreign) => {
+        None if records.iter().any(|record| is_foreign_ds(record, data)) => {
             Finding::failed(format!("{server} has only the DS record of the other signer: keep it, and add {wanted}"))
         }
         None => Finding::failed(format!(
@@ -70,8 +78,14 @@ fn check_ds(server: SocketAddr, records: &[Record], data: &ZoneData, keys: &Zone
     }
 }
 
+/// Reports whether a DS record belongs to a key of another signer, which the zone file lists.
+fn is_foreign_ds(record: &Record, data: &ZoneData) -> bool {
+    data.foreign_keys().iter().any(|key| dnssec::is_ds_of(&rdata(record), &data.apex, key))
+}
+
 /// Checks that a name server publishes `keys` and the `foreign` keys of another signer, and is in the same stage of a rollover.
 pub fn check_keys(server: SocketAddr, zone: &Name, keys: &ZoneKeys, foreign: &[Vec<u8>]) -> Result<(), String> {
+    // The active key comes first.
     let wanted = Vec::from_iter(keys.all().map(|key| &key.dnskey).chain(foreign).cloned());
     let found = ask_rdata(server, zone, RecordType::DNSKEY)?;
     let difference = if let Some(key) = wanted.iter().find(|key| !found.contains(key)) {
@@ -100,8 +114,9 @@ fn ask_rdata(server: SocketAddr, zone: &Name, rtype: RecordType) -> Result<Vec<V
 
 /// Returns the DNSKEY and DS records that a resolver has for a zone.
 pub fn published_keys(resolver: SocketAddr, zone: &Name) -> Result<PublishedKeys, String> {
-    let ask = |rtype| ask_rdata(resolver, zone, rtype);
-    Ok(PublishedKeys { dnskeys: ask(RecordType::DNSKEY)?, ds: ask(RecordType::DS)? })
+    let dnskeys = ask_rdata(resolver, zone, RecordType::DNSKEY)?;
+    let ds = ask_rdata(resolver, zone, RecordType::DS)?;
+    Ok(PublishedKeys { dnskeys, ds })
 }
 
 fn rdata(record: &Record) -> Vec<u8> {

@@ -27,7 +27,7 @@ use crate::daemon::LoadedConfig;
 use crate::files::atomic::{self, FileReplacement};
 use crate::report::describe_address;
 use crate::report::directives::ClusterDirectives;
-use crate::report::status::{HealthSummary, ServerStatus, SyncState};
+use crate::report::status::{ServerStatus, SyncState};
 use crate::source::access::runtime;
 use crate::source::dispatch;
 use crate::source::secrets::{LABEL, SecretError, list_once as list_secrets};
@@ -51,8 +51,10 @@ pub fn run(path: &Path, stubs: &[SocketAddr], report: &mut FindingSink<'_>) {
                 report("location", &Finding::warned(warning.to_string()));
             }
             check_environment(&loaded, report);
-            for (server, zone) in stubs.iter().flat_map(|server| loaded.zones.iter().map(move |zone| (server, zone))) {
-                report(&format!("stub {server}, zone {}", zone.apex), &stub::check_forwarding(*server, zone));
+            for server in stubs {
+                for zone in loaded.zones.iter() {
+                    report(&format!("stub {server}, zone {}", zone.apex), &stub::check_forwarding(*server, zone));
+                }
             }
         }
     }
@@ -60,7 +62,11 @@ pub fn run(path: &Path, stubs: &[SocketAddr], report: &mut FindingSink<'_>) {
 
 fn check_environment(loaded: &LoadedConfig, report: &mut FindingSink<'_>) {
     let LoadedConfig { config, zones, .. } = loaded;
-    let mut config = if config.publish.is_some() { (**config).clone().for_publishing() } else { (**config).clone() };
+    let mut config = Config::clone(config);
+    if config.publish.is_some() {
+        config = config.for_publishing();
+    }
+
     for warning in zones.iter().flat_map(|zone| &zone.warnings) {
         report("zone file", &Finding::warned(warning.to_string()));
     }
@@ -74,25 +80,31 @@ fn check_environment(loaded: &LoadedConfig, report: &mut FindingSink<'_>) {
         report(&format!("XDP on {interface}"), &finding);
     }
     report("state", &check_state_directory(&config));
+
     check_cluster_secrets(&mut config, report);
     let config = &config;
-    let mut warnings: Vec<String> = config.location_warnings().iter().map(ToString::to_string).collect();
     check_clusters(config, report);
-    diagnose_voters(config).iter().for_each(|finding| report("voters", finding));
-    let server = Server::of(config);
-    match server.json::<ServerStatus>("/status", ()) {
+    if let Some(finding) = diagnose_voters(config) {
+        report("voters", &finding);
+    }
+
+    let mut location_warnings: Vec<String> = config.location_warnings().iter().map(ToString::to_string).collect();
+    match Server::of(config).json::<ServerStatus>("/status", ()) {
         Ok(status) => {
             // Only the server knows the regions that clusters have from their nodes.
             for warning in &status.warnings {
-                if !warnings.contains(warning) {
-                    warnings.push(warning.clone());
+                if !location_warnings.contains(warning) {
+                    location_warnings.push(warning.clone());
                 }
             }
-            check_server(&status).iter().for_each(|finding| report("server", finding));
+            for finding in check_server(&status) {
+                report("server", &finding);
+            }
             check_listeners(config, report);
         }
         Err(error) => report("server", &Finding::warned(format!("not running: {error}"))),
     }
+
     for zone in config.zones.iter().filter(|zone| zone.schema == Schema::Hosts) {
         report(&format!("zone {}", zone.name), &check_probe(config, zone));
     }
@@ -100,24 +112,37 @@ fn check_environment(loaded: &LoadedConfig, report: &mut FindingSink<'_>) {
     for zone in config.zones.iter().filter(|zone| zone.domain.is_some()) {
         report(&format!("zone {}", zone.name), &aliases::check(config, zone, resolver));
     }
+
+    // With `publish`, the provider's name servers answer, so locations and delegations are not Signpost's concern.
     if let Some(publish) = &config.publish {
         return provider::check(config, publish, resolver, report);
     }
-    for warning in warnings {
+    for warning in location_warnings {
         report("location", &Finding::warned(warning));
     }
     for (zone, data) in config.zones.iter().zip(zones.iter()).filter(|(zone, _)| zone.schema != Schema::Mcs) {
-        let subject = format!("zone {}", zone.name);
-        check_name_servers(data).iter().for_each(|finding| report(&subject, finding));
-        report(&subject, &check_delegation(resolver, data));
-        // A private zone may have no parent. The finding above reports a resolver that does not work.
-        let above = successors(zone.name.parent(), Name::parent);
-        let parents = resolver.and_then(|resolver| find_name_servers(resolver, above).ok());
-        for parent in parents.unwrap_or_default() {
-            report(&subject, &check_referral(parent, data));
-        }
-        let servers = name_server_addresses(data).map(|(_, address)| SocketAddr::new(address, DNS_PORT));
-        dnssec::check(zone, data, servers.collect(), resolver).iter().for_each(|finding| report(&subject, finding));
+        check_zone(zone, data, resolver, report);
+    }
+}
+
+/// Checks the name servers of a zone, its delegation and its DNSSEC keys.
+fn check_zone(zone: &ZoneConfig, data: &ZoneData, resolver: Option<SocketAddr>, report: &mut FindingSink<'_>) {
+    let subject = format!("zone {}", zone.name);
+    for (host, address) in name_server_addresses(data) {
+        report(&subject, &check_name_server(&host, address, data));
+    }
+    report(&subject, &check_delegation(resolver, data));
+
+    // A private zone may have no parent. The finding above reports a resolver that does not work.
+    let ancestors = successors(zone.name.parent(), Name::parent);
+    let parents = resolver.and_then(|resolver| find_name_servers(resolver, ancestors).ok());
+    for parent in parents.unwrap_or_default() {
+        report(&subject, &check_referral(parent, data));
+    }
+
+    let servers = name_server_addresses(data).into_iter().map(|(_, address)| SocketAddr::new(address, DNS_PORT));
+    for finding in dnssec::check(zone, data, servers.collect(), resolver) {
+        report(&subject, &finding);
     }
 }
 
@@ -159,7 +184,9 @@ fn check_clusters(config: &Config, report: &mut FindingSink<'_>) {
     for cluster in &config.clusters {
         let subject = format!("cluster {}", cluster.name);
         let findings = check_cluster(cluster, config, |uid| check_uid(&cluster.name, uid, &known, &mut owners));
-        findings.iter().for_each(|finding| report(&subject, finding));
+        for finding in findings {
+            report(&subject, &finding);
+        }
     }
 }
 
@@ -220,13 +247,16 @@ fn check_cluster_secrets(config: &mut Config, report: &mut FindingSink<'_>) {
             return report("clusterSecrets", &Finding::failed(text));
         }
     };
+
     let count = count_of(secrets.len(), "Secret");
     let text = format!("{count} with the label {LABEL} in {}", cluster_secrets.namespace);
     report("clusterSecrets", &Finding::passed(text));
     let mut registrations = BTreeMap::new();
     for (name, secret) in secrets {
         match secret {
-            Ok((name, registration)) => drop(registrations.insert(name, registration)),
+            Ok((name, registration)) => {
+                registrations.insert(name, registration);
+            }
             Err(error) => report(&format!("Secret {name}"), &Finding::failed(error.to_string())),
         }
     }
@@ -261,8 +291,9 @@ fn check_server(status: &ServerStatus) -> Vec<Finding> {
         findings.extend(cluster.problems.iter().map(|problem| Finding::warned(format!("{name}: {problem}"))));
     }
     findings.extend(status.problems.iter().map(|problem| Finding::warned(problem.clone())));
-    let has_warning = |h: &&HealthSummary| h.own_ballot_counted == Some(false);
-    if let Some(health) = status.health.as_ref().filter(has_warning) {
+    if let Some(health) = &status.health
+        && health.own_ballot_counted == Some(false)
+    {
         findings.push(Finding::warned(format!("health: {health}")));
     }
     findings
@@ -315,39 +346,48 @@ fn local_address(address: SocketAddr) -> SocketAddr {
 
 /// Returns the names in the NS records of a zone's apex.
 fn name_servers(zone: &ZoneData) -> impl Iterator<Item = Name> {
-    let rdatas = zone.set(&zone.apex, rtype::NS).into_iter().flat_map(|set| &set.rdatas);
-    rdatas.filter_map(|rdata| Name::from_wire(rdata).ok())
+    rdatas(zone, &zone.apex, rtype::NS).filter_map(|rdata| Name::from_wire(rdata).ok())
 }
 
 /// Returns the name servers that have an address in the zone file, once for each address.
-fn name_server_addresses(zone: &ZoneData) -> impl Iterator<Item = (Name, IpAddr)> {
-    name_servers(zone).flat_map(|host| {
-        let rdatas = |rtype| zone.set(&host, rtype).into_iter().flat_map(|set| &set.rdatas);
-        let v4 = rdatas(rtype::A).filter_map(|rdata| Some(IpAddr::from(<[u8; 4]>::try_from(&rdata[..]).ok()?)));
-        let v6 = rdatas(rtype::AAAA).filter_map(|rdata| Some(IpAddr::from(<[u8; 16]>::try_from(&rdata[..]).ok()?)));
-        Vec::from_iter(v4.chain(v6).map(|address| (host.clone(), address)))
-    })
+fn name_server_addresses(zone: &ZoneData) -> Vec<(Name, IpAddr)> {
+    let mut addresses = Vec::new();
+    for host in name_servers(zone) {
+        for rdata in rdatas(zone, &host, rtype::A) {
+            if let Ok(octets) = <[u8; 4]>::try_from(rdata) {
+                addresses.push((host.clone(), IpAddr::from(octets)));
+            }
+        }
+        for rdata in rdatas(zone, &host, rtype::AAAA) {
+            if let Ok(octets) = <[u8; 16]>::try_from(rdata) {
+                addresses.push((host.clone(), IpAddr::from(octets)));
+            }
+        }
+    }
+    addresses
 }
 
-/// Checks that each name server with an address in the zone file returns the same SOA serial as the zone file.
-fn check_name_servers(zone: &ZoneData) -> Vec<Finding> {
-    let check = |(host, address)| {
-        let answer = query_udp(SocketAddr::new(address, DNS_PORT), &[], &zone.apex.to_string(), RecordType::SOA);
-        match answer.map(|message| serial(&message)) {
-            Ok(Some(serial)) if serial == zone.soa.serial => {
-                Finding::passed(format!("{host} at {address} has the serial {serial}"))
-            }
-            Ok(Some(serial)) => Finding::warned(format!(
-                "{host} at {address} has the serial {serial}, the zone file here has {}: use the same file everywhere",
-                zone.soa.serial
-            )),
-            Ok(None) => Finding::warned(format!("{host} at {address} does not answer for the zone")),
-            Err(error) => Finding::warned(format!(
-                "{host} at {address} does not answer ({error}): start it, or remove its NS record"
-            )),
+/// Returns the RDATA of the zone file's records with this owner and type.
+fn rdatas<'z>(zone: &'z ZoneData, owner: &Name, rtype: u16) -> impl Iterator<Item = &'z [u8]> {
+    zone.set(owner, rtype).into_iter().flat_map(|set| &set.rdatas).map(|rdata| &rdata[..])
+}
+
+/// Checks that a name server returns the same SOA serial as the zone file.
+fn check_name_server(host: &Name, address: IpAddr, zone: &ZoneData) -> Finding {
+    let answer = query_udp(SocketAddr::new(address, DNS_PORT), &[], &zone.apex.to_string(), RecordType::SOA);
+    match answer.map(|message| serial(&message)) {
+        Ok(Some(serial)) if serial == zone.soa.serial => {
+            Finding::passed(format!("{host} at {address} has the serial {serial}"))
         }
-    };
-    name_server_addresses(zone).map(check).collect()
+        Ok(Some(serial)) => Finding::warned(format!(
+            "{host} at {address} has the serial {serial}, the zone file here has {}: use the same file everywhere",
+            zone.soa.serial
+        )),
+        Ok(None) => Finding::warned(format!("{host} at {address} does not answer for the zone")),
+        Err(error) => {
+            Finding::warned(format!("{host} at {address} does not answer ({error}): start it, or remove its NS record"))
+        }
+    }
 }
 
 /// Compares the name servers that a resolver finds with those in the zone file.
@@ -362,7 +402,6 @@ fn check_delegation(resolver: Option<SocketAddr>, zone: &ZoneData) -> Finding {
         }
         Ok(message) => {
             let found = ns_records(&message.answers, zone);
-            let list = |names: &BTreeSet<String>| names.iter().cloned().collect::<Vec<_>>().join(", ");
             if found == expected {
                 Finding::passed(format!("{resolver} finds the name servers {}", list(&expected)))
             } else if found.is_empty() {
@@ -381,6 +420,10 @@ fn check_delegation(resolver: Option<SocketAddr>, zone: &ZoneData) -> Finding {
     }
 }
 
+fn list(names: &BTreeSet<String>) -> String {
+    names.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
+}
+
 /// Compares the NS and glue records at a name server of the parent with those of the zone. A resolver returns the zone's
 /// own records, and one that forwards the zone does so even without a delegation.
 fn check_referral(parent: SocketAddr, zone: &ZoneData) -> Finding {
@@ -393,14 +436,12 @@ fn check_referral(parent: SocketAddr, zone: &ZoneData) -> Finding {
     let mut expected = BTreeSet::from_iter(name_servers(zone).map(|host| host.to_string()));
     // A server that has both zones sends an answer instead of a referral with glue.
     if !message.metadata.authoritative {
-        let is_inside = |host: &str| Name::parse(host).is_ok_and(|host| host.is_at_or_below(&zone.apex));
-        let glue = |record: &Record| {
-            let host = Some(record.name.to_string().to_lowercase()).filter(|host| is_inside(host))?;
-            Some(format!("{host} at {}", record.data.ip_addr()?))
-        };
-        found.extend(message.additionals.iter().filter_map(glue));
-        expected.extend(name_server_addresses(zone).map(|(host, address)| format!("{host} at {address}")));
+        found.extend(message.additionals.iter().filter_map(|record| describe_glue(record, zone)));
+        for (host, address) in name_server_addresses(zone) {
+            expected.insert(format!("{host} at {address}"));
+        }
     }
+
     match (expected.difference(&found).next(), found.difference(&expected).next()) {
         (Some(host), _) => Finding::warned(format!("{server} does not delegate to {host}: add it to the parent zone")),
         (_, Some(host)) => Finding::warned(format!("{server} also delegates to {host}: delete it in the parent zone")),
@@ -408,11 +449,23 @@ fn check_referral(parent: SocketAddr, zone: &ZoneData) -> Finding {
     }
 }
 
+/// Returns `HOST at ADDRESS` for the address record of a name inside the zone, and `None` for other records.
+fn describe_glue(record: &Record, zone: &ZoneData) -> Option<String> {
+    let host = record.name.to_string().to_lowercase();
+    if !Name::parse(&host).ok()?.is_at_or_below(&zone.apex) {
+        return None;
+    }
+    Some(format!("{host} at {}", record.data.ip_addr()?))
+}
+
 /// Returns the host names in the NS records of a zone.
 fn ns_records(records: &[Record], zone: &ZoneData) -> BTreeSet<String> {
-    let is_at_apex = |record: &&Record| record.name.to_string().eq_ignore_ascii_case(&zone.apex.to_string());
-    let records = records.iter().filter(|record| record.record_type() == RecordType::NS).filter(is_at_apex);
-    records.map(|record| record.data.to_string().to_lowercase()).collect()
+    let apex = zone.apex.to_string();
+    records
+        .iter()
+        .filter(|record| record.record_type() == RecordType::NS && record.name.to_string().eq_ignore_ascii_case(&apex))
+        .map(|record| record.data.to_string().to_lowercase())
+        .collect()
 }
 
 #[cfg(test)]

@@ -26,15 +26,17 @@ impl KnownUids {
         clusters: impl IntoIterator<Item = &'c Label>,
         of_server: BTreeMap<String, String>,
     ) -> KnownUids {
-        let from_snapshot = |name: &Label| {
-            let directory = config.state_directory.as_ref()?;
-            let uid = snapshot::read_cluster_uid(directory, name)?;
-            let origin = format!("the snapshot {}", snapshot::path(directory, name).display());
-            Some((name.to_string(), KnownUid { uid, origin }))
-        };
-        let mut known: BTreeMap<String, KnownUid> = clusters.into_iter().filter_map(from_snapshot).collect();
-        let from_server = |(name, uid)| (name, KnownUid { uid, origin: "the running server".to_owned() });
-        known.extend(of_server.into_iter().map(from_server));
+        let mut known = BTreeMap::new();
+        if let Some(directory) = &config.state_directory {
+            for name in clusters {
+                let Some(uid) = snapshot::read_cluster_uid(directory, name) else { continue };
+                let origin = format!("the snapshot {}", snapshot::path(directory, name).display());
+                known.insert(name.to_string(), KnownUid { uid, origin });
+            }
+        }
+        for (name, uid) in of_server {
+            known.insert(name, KnownUid { uid, origin: "the running server".to_owned() });
+        }
         KnownUids(known)
     }
 

@@ -14,18 +14,24 @@ pub fn find_name_servers(
     resolver: SocketAddr,
     names: impl IntoIterator<Item = Name>,
 ) -> Result<Vec<SocketAddr>, String> {
-    let address = |host: &Record| {
-        let first = |rtype| ask(resolver, &host.data.to_string(), rtype).ok()?.first()?.data.ip_addr();
-        let address = first(RecordType::A).or_else(|| first(RecordType::AAAA));
-        address.map(|address| SocketAddr::new(address, DNS_PORT)).ok_or(format!("{} has no address", host.data))
-    };
     for name in names {
         let hosts = ask(resolver, &name.to_string(), RecordType::NS)?;
         if !hosts.is_empty() {
-            return hosts.iter().map(address).collect();
+            return hosts.iter().map(|host| find_address(resolver, &host.data.to_string())).collect();
         }
     }
     Err(format!("the resolver {} finds no name servers", resolver.ip()))
+}
+
+/// Returns the first IPv4 address of a name server, or else its first IPv6 address.
+fn find_address(resolver: SocketAddr, host: &str) -> Result<SocketAddr, String> {
+    for rtype in [RecordType::A, RecordType::AAAA] {
+        let records = ask(resolver, host, rtype).unwrap_or_default();
+        if let Some(address) = records.first().and_then(|record| record.data.ip_addr()) {
+            return Ok(SocketAddr::new(address, DNS_PORT));
+        }
+    }
+    Err(format!("{host} has no address"))
 }
 
 /// Returns the records of one type in the answer to a query.
@@ -35,9 +41,11 @@ pub fn ask(server: SocketAddr, name: &str, rtype: RecordType) -> Result<Vec<Reco
 
 /// Returns the answer section for a query.
 pub fn answers(server: SocketAddr, name: &str, rtype: RecordType) -> Result<Vec<Record>, String> {
-    let answer = query_udp(server, &[], name, rtype)
-        .and_then(|answer| if answer.metadata.truncation { query_tcp(server, &[], name, rtype) } else { Ok(answer) })
-        .map_err(|error| format!("{} does not answer ({error})", server.ip()))?;
+    let mut result = query_udp(server, &[], name, rtype);
+    if result.as_ref().is_ok_and(|answer| answer.metadata.truncation) {
+        result = query_tcp(server, &[], name, rtype);
+    }
+    let answer = result.map_err(|error| format!("{} does not answer ({error})", server.ip()))?;
     match answer.metadata.response_code {
         ResponseCode::NoError | ResponseCode::NXDomain => Ok(answer.answers),
         code => Err(format!("{} answers {code} for {name} {rtype}", server.ip())),

@@ -22,8 +22,11 @@ pub async fn check(cluster: &Label, link: &PeerLink, check_uid: impl FnOnce(Stri
     let subject = format!("its peer at {}", link.address);
     match timeout(TIMEOUT, read(&client)).await.unwrap_or_else(|_| Err("it sends no heartbeat".into())) {
         Ok((uid, seconds)) => {
-            let passed = Finding::passed(format!("{subject} answers, with data from {} ago", age(seconds)));
-            [passed].into_iter().chain(uid.map(check_uid)).collect()
+            let mut findings = vec![Finding::passed(format!("{subject} answers, with data from {} ago", age(seconds)))];
+            if let Some(uid) = uid {
+                findings.push(check_uid(uid));
+            }
+            findings
         }
         Err(error) => vec![Finding::failed(format!("{subject} cannot be read: {error}"))],
     }

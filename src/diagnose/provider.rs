@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 use std::net::SocketAddr;
 
-use hickory_proto::rr::{Record, RecordType};
+use hickory_proto::rr::RecordType;
 use signpost_core::dns::names::Name;
 use signpost_core::model::{HostName, count_of};
 use signpost_core::settings::{Config, PublishConfig};
@@ -37,14 +37,21 @@ pub(super) fn check(
     };
     let count = count_of(objects.len(), "DNSEndpoint");
     report("publish", &Finding::passed(format!("{count} of Signpost in {}", publish.namespace)));
+
     for zone in &config.zones {
-        let is_own = |name: &str| HostName::parse(name).is_ok_and(|host| config.zone_of(&host) == Some(zone));
-        let objects = Vec::from_iter(objects.iter().filter(|(name, _)| is_own(name)));
-        let mut print = |finding| report(&format!("zone {}", zone.name), &finding);
-        if let Some(Err(error)) =
-            (!objects.is_empty()).then(|| check_zone(resolver, &zone.name, publish, &objects, &mut print))
-        {
-            print(Finding::failed(format!("the provider's name servers cannot be asked: {error}")));
+        let in_zone = Vec::from_iter(
+            objects
+                .iter()
+                .filter(|(name, _)| HostName::parse(name).is_ok_and(|host| config.zone_of(&host) == Some(zone))),
+        );
+        if in_zone.is_empty() {
+            continue;
+        }
+        let findings = check_zone(resolver, &zone.name, publish, &in_zone).unwrap_or_else(|error| {
+            vec![Finding::failed(format!("the provider's name servers cannot be asked: {error}"))]
+        });
+        for finding in findings {
+            report(&format!("zone {}", zone.name), &finding);
         }
     }
 }
@@ -61,10 +68,14 @@ async fn read_objects(publish: &PublishConfig) -> Result<BTreeMap<String, Conten
             return Err(format!("no permission to {verb} {} in {namespace}: apply config/rbac/publish", kind.resource));
         }
     }
+
     let mut objects = BTreeMap::new();
     let listed = api.list(DNS_ENDPOINTS.in_namespace(namespace), Some(api.timing().page_size), |encoded| {
-        StoredObject::decode(&encoded)
-            .map(|(name, object)| objects.extend(object.content.map(|content| (name, content))))
+        let (name, object) = StoredObject::decode(&encoded)?;
+        if let Some(content) = object.content {
+            objects.insert(name, content);
+        }
+        Ok(())
     });
     listed.await.map_err(|error| describe_error(&error))?;
     Ok(objects)
@@ -76,23 +87,16 @@ fn check_zone(
     zone: &Name,
     publish: &PublishConfig,
     objects: &[(&String, &Content)],
-    print: &mut impl FnMut(Finding),
-) -> Result<(), String> {
+) -> Result<Vec<Finding>, String> {
     let resolver = resolver.ok_or("the system has no resolver")?;
     // The provider's zone may contain this one, but the servers of a top-level domain are not those of a provider.
     let names = successors(Some(zone.clone()), Name::parent).filter(|name| name == zone || name.label_count() > 1);
     let servers =
         find_name_servers(resolver, names).map_err(|error| error + "; for a private zone, set `resolvers`")?;
-    let read = |chunk: &[(&String, &Content)]| -> Result<Vec<ProviderName>, String> {
-        chunk.iter().zip(servers.iter().cycle()).map(|((name, _), server)| ProviderName::read(*server, name)).collect()
-    };
-    let chunks: Result<Vec<_>, String> = std::thread::scope(|scope| {
-        let chunks = objects.chunks(objects.len().div_ceil(PARALLEL_NAMES));
-        let threads = Vec::from_iter(chunks.map(|chunk| scope.spawn(move || read(chunk))));
-        threads.into_iter().map(|thread| thread.join().expect("queries do not panic")).collect()
-    });
-    let names = Vec::from_iter(chunks?.into_iter().flatten());
+    let names = read_in_parallel(&servers, objects)?;
     let owner = find_owner(&names, publish.namespace.as_str());
+
+    let mut findings = Vec::new();
     let mut unowned = 0;
     let mut differences = Vec::new();
     for (found, (_, content)) in names.iter().zip(objects) {
@@ -100,20 +104,52 @@ fn check_zone(
             let name = &found.name;
             let change = found.takeover(content, owner).join("\n    ");
             unowned += 1;
-            print(Finding::failed(format!(
+            findings.push(Finding::failed(format!(
                 "ExternalDNS will never change {name}: {obstacle}. Stop its old writer, and then make this change in one \
                  step (docs/providers.md):\n    {change}"
             )));
-        } else {
-            differences.extend(found.difference(content));
+        } else if let Some(difference) = found.difference(content) {
+            differences.push(difference);
         }
     }
+
     let different = differences.len();
+    findings.extend(differences.into_iter().take(MAX_DIFFERENCES).map(Finding::failed));
     let all = count_of(objects.len(), "name");
-    differences.into_iter().take(MAX_DIFFERENCES).for_each(|difference| print(Finding::failed(difference)));
     let text = format!("compared {all} with the provider, not owned: {unowned}, different: {different}");
-    print(if unowned + different == 0 { Finding::passed(text) } else { Finding::warned(text) });
-    Ok(())
+    findings.push(if unowned + different == 0 { Finding::passed(text) } else { Finding::warned(text) });
+    Ok(findings)
+}
+
+/// Reads the records at the name of each object, in the order of `objects`.
+fn read_in_parallel(servers: &[SocketAddr], objects: &[(&String, &Content)]) -> Result<Vec<ProviderName>, String> {
+    std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for chunk in objects.chunks(objects.len().div_ceil(PARALLEL_NAMES)) {
+            threads.push(scope.spawn(move || read_in_turn(servers, chunk)));
+        }
+        let mut names = Vec::new();
+        for thread in threads {
+            names.extend(thread.join().expect("queries do not panic")?);
+        }
+        Ok(names)
+    })
+}
+
+/// Reads the records at the name of each object, each from the next one of `servers`.
+fn read_in_turn(servers: &[SocketAddr], objects: &[(&String, &Content)]) -> Result<Vec<ProviderName>, String> {
+    objects.iter().zip(servers.iter().cycle()).map(|((name, _), server)| ProviderName::read(*server, name)).collect()
+}
+
+/// Returns the data of the records with one type at `name`, as text. Returns `None` for an alias, because the other records
+/// of that answer belong to its target.
+fn read_records(server: SocketAddr, name: &str, rtype: RecordType) -> Result<Option<BTreeSet<String>>, String> {
+    let records = answers(server, name, rtype)?;
+    if records.iter().any(|record| record.record_type() == RecordType::CNAME) {
+        return Ok(None);
+    }
+    let of_type = records.iter().filter(|record| record.record_type() == rtype);
+    Ok(Some(of_type.map(|record| record.data.to_string()).collect()))
 }
 
 /// Returns the owner ID of the ExternalDNS that reads `namespace`. The TXT records that it has written name their objects.
@@ -125,9 +161,11 @@ fn find_owner<'a>(names: &'a [ProviderName], namespace: &str) -> &'a str {
 
 /// Returns the owner ID in the text of a TXT record, if ExternalDNS accepts that record.
 fn owner_in(mark: &str) -> Option<&str> {
-    let mut labels = mark.trim_matches('"').split(',');
-    labels.clone().find(|label| *label == "heritage=external-dns")?;
-    labels.find_map(|label| label.strip_prefix("external-dns/owner="))
+    let labels: Vec<&str> = mark.trim_matches('"').split(',').collect();
+    if !labels.contains(&"heritage=external-dns") {
+        return None;
+    }
+    labels.into_iter().find_map(|label| label.strip_prefix("external-dns/owner="))
 }
 
 /// Returns the name of the TXT record with which ExternalDNS marks the records of one type as its own.
@@ -153,21 +191,17 @@ struct ProviderSet {
 
 impl ProviderName {
     fn read(server: SocketAddr, name: &str) -> Result<ProviderName, String> {
-        // Returns `None` for an alias, because the other records of that answer belong to its target.
-        let read = |name: &str, rtype: RecordType| {
-            let records = answers(server, name, rtype)?;
-            let is_alias = records.iter().any(|record| record.record_type() == RecordType::CNAME);
-            let text = |record: &Record| (record.record_type() == rtype).then(|| record.data.to_string());
-            Ok::<_, String>((!is_alias).then(|| BTreeSet::from_iter(records.iter().filter_map(text))))
-        };
         let mut found = ProviderName { name: name.to_owned(), server, has_cname: false, sets: Vec::new() };
         for rtype in [RecordType::A, RecordType::AAAA] {
-            let addresses = read(name, rtype)?;
+            let addresses = read_records(server, name, rtype)?;
             found.has_cname |= addresses.is_none();
             let addresses = addresses.unwrap_or_default();
             let rtype = rtype.to_string();
-            let marks = if addresses.is_empty() { None } else { read(&mark_name(name, &rtype), RecordType::TXT)? };
-            found.sets.push(ProviderSet { rtype, addresses, marks: marks.unwrap_or_default() });
+            let mut marks = BTreeSet::new();
+            if !addresses.is_empty() {
+                marks = read_records(server, &mark_name(name, &rtype), RecordType::TXT)?.unwrap_or_default();
+            }
+            found.sets.push(ProviderSet { rtype, addresses, marks });
         }
         Ok(found)
     }
@@ -177,13 +211,16 @@ impl ProviderName {
         if self.has_cname {
             return Some("it has a CNAME record".to_owned());
         }
-        self.sets.iter().filter(|set| !set.addresses.is_empty()).find_map(|ProviderSet { rtype, marks, .. }| {
+        for ProviderSet { rtype, marks, .. } in self.sets.iter().filter(|set| !set.addresses.is_empty()) {
             let name = mark_name(&self.name, rtype);
-            match marks.iter().find(|mark| owner_in(mark) != Some(owner)) {
-                Some(mark) => Some(format!("the TXT record {name} is {mark:?}, which does not name the owner {owner}")),
-                None => marks.is_empty().then(|| format!("its {rtype} records lack the TXT record {name}")),
+            if marks.is_empty() {
+                return Some(format!("its {rtype} records lack the TXT record {name}"));
             }
-        })
+            if let Some(mark) = marks.iter().find(|mark| owner_in(mark) != Some(owner)) {
+                return Some(format!("the TXT record {name} is {mark:?}, which does not name the owner {owner}"));
+            }
+        }
+        None
     }
 
     /// Returns the change that gives the name to `owner`, in the syntax of nsupdate.
@@ -192,11 +229,19 @@ impl ProviderName {
     /// match once the name has a TXT record below it.
     fn takeover(&self, content: &Content, owner: &str) -> Vec<String> {
         let name = &self.name;
-        let mut lines = Vec::from_iter(self.has_cname.then(|| format!("update delete {name}. CNAME")));
-        for ProviderSet { rtype, addresses, marks } in &self.sets {
-            lines.extend((!addresses.is_empty()).then(|| format!("update delete {name}. {rtype}")));
-            lines.extend((!marks.is_empty()).then(|| format!("update delete {}. TXT", mark_name(name, rtype))));
+        let mut lines = Vec::new();
+        if self.has_cname {
+            lines.push(format!("update delete {name}. CNAME"));
         }
+        for ProviderSet { rtype, addresses, marks } in &self.sets {
+            if !addresses.is_empty() {
+                lines.push(format!("update delete {name}. {rtype}"));
+            }
+            if !marks.is_empty() {
+                lines.push(format!("update delete {}. TXT", mark_name(name, rtype)));
+            }
+        }
+
         for RecordSet { record_type, ttl, targets, set_identifier, provider_specific, .. } in &content.sets {
             for property in provider_specific {
                 lines.push(format!(
@@ -216,18 +261,24 @@ impl ProviderName {
     /// Describes the difference from an object, if any, with its likely cause.
     fn difference(&self, content: &Content) -> Option<String> {
         let ProviderName { name, server, .. } = self;
-        self.sets.iter().find_map(|ProviderSet { rtype, addresses: found, .. }| {
+        for ProviderSet { rtype, addresses: found, .. } in &self.sets {
             let sets = Vec::from_iter(content.sets.iter().filter(|set| set.record_type == *rtype));
             let wanted = BTreeSet::from_iter(sets.iter().flat_map(|set| set.targets.iter().cloned()));
             // With weights or regions, Route 53 answers with one of the sets.
             let is_routed = sets.iter().any(|set| !set.set_identifier.is_empty());
-            let is_equal = *found == wanted || is_routed && !found.is_empty() && found.is_subset(&wanted);
-            let cause = match is_routed {
-                true => "delete old sets of the name; if the provider is not Route 53, set `publish.routing` to plain",
-                false => "if this lasts for a minute, check the log and the flags of ExternalDNS",
+            let is_one_of_the_sets = is_routed && !found.is_empty() && found.is_subset(&wanted);
+            if *found == wanted || is_one_of_the_sets {
+                continue;
+            }
+            let cause = if is_routed {
+                "delete old sets of the name; if the provider is not Route 53, set `publish.routing` to plain"
+            } else {
+                "if this lasts for a minute, check the log and the flags of ExternalDNS"
             };
-            (!is_equal)
-                .then(|| format!("{name} has the {rtype} records {found:?} at {server} instead of {wanted:?}: {cause}"))
-        })
+            return Some(format!(
+                "{name} has the {rtype} records {found:?} at {server} instead of {wanted:?}: {cause}"
+            ));
+        }
+        None
     }
 }

@@ -34,9 +34,10 @@ fn encode_query(name: &str, rtype: RecordType) -> io::Result<Vec<u8>> {
     message.to_vec().map_err(io::Error::other)
 }
 
-/// Returns the PROXY protocol header for a query sent from `own`. It is empty unless `own` is in the listener's `proxies`.
-fn proxy_header(own: SocketAddr, proxies: &[IpNet]) -> &'static [u8] {
-    if proxies.iter().any(|proxy| proxy.contains(&own.ip())) { &LOCAL_PROXY_HEADER } else { &[] }
+/// Returns the PROXY protocol header for a query sent from `source`. It is empty unless `source` is in the listener's
+/// `proxies`.
+fn proxy_header(source: SocketAddr, proxies: &[IpNet]) -> &'static [u8] {
+    if proxies.iter().any(|proxy| proxy.contains(&source.ip())) { &LOCAL_PROXY_HEADER } else { &[] }
 }
 
 pub fn query_udp(server: SocketAddr, proxies: &[IpNet], name: &str, rtype: RecordType) -> io::Result<Message> {
@@ -51,6 +52,7 @@ pub fn query_udp(server: SocketAddr, proxies: &[IpNet], name: &str, rtype: Recor
     for _ in 0..2 {
         socket.send(&datagram)?;
         match socket.recv(&mut answer) {
+            // The first two octets are the ID, which the answer repeats.
             Ok(length) if answer[..2] == query[..2] => {
                 return Message::from_vec(&answer[..length]).map_err(io::Error::other);
             }

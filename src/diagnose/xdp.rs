@@ -31,15 +31,17 @@ fn check_interface(name: &str) -> Vec<Finding> {
         Some(_) => Finding::failed(format!("{facts}: {}", XdpError::Driver)),
         None => Finding::warned(format!("{facts}: Linux before 6.3 does not report XDP support; see the server's log")),
     }];
+
     // The server may have other rights than this command, so these are no failures.
+    let condition = "if the server runs with the same privileges as this command";
     let missing = missing_capabilities();
+    if !missing.is_empty() {
+        findings.push(Finding::warned(format!("{condition}, {}", XdpError::Capabilities(missing))));
+    }
     let can_lock_all = capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::IPC_LOCK));
     let needed = LOCKED_MEMORY as u64 * u64::from(interface.queues);
-    let lacks_memory = !can_lock_all && getrlimit(Resource::Memlock).current.is_some_and(|limit| limit < needed);
-    let problems = [(!missing.is_empty(), XdpError::Capabilities(missing)), (lacks_memory, XdpError::LockedMemory)];
-    for (_, problem) in problems.into_iter().filter(|(applies, _)| *applies) {
-        findings
-            .push(Finding::warned(format!("if the server runs with the same privileges as this command, {problem}")));
+    if !can_lock_all && getrlimit(Resource::Memlock).current.is_some_and(|limit| limit < needed) {
+        findings.push(Finding::warned(format!("{condition}, {}", XdpError::LockedMemory)));
     }
     findings
 }
