@@ -94,6 +94,7 @@ fn execute(
             "a cluster with `addresses` has no place for directives: to drain it, set its `weight` to 0".to_owned()
         );
     }
+
     // Validate the directive with the parser of the instances that will read it.
     let directive = data.as_deref().map(directive::read).transpose().map_err(|problem| problem.to_string())?;
     let (known, uids) = if wait.is_none() {
@@ -110,6 +111,7 @@ fn execute(
     };
     let names = config.clusters.iter().chain([cluster]).map(|cluster| &cluster.name);
     let store = DirectiveStore::open(confirmation, access, &KnownUids::collect(config, names, uids))?;
+
     match &mut data {
         Some(data) => {
             if let DirectiveCommand::Undrain { .. } = command {
@@ -120,10 +122,14 @@ fn execute(
                 Some((FederatedKey::Host(host), found)) => check_host(config, cluster, host, &found)?,
                 None => {}
             }
-            if let (DirectiveCommand::Drain { is_confirmed, .. }, Some(_)) = (command, wait) {
+            if wait.is_some()
+                && let DirectiveCommand::Drain { is_confirmed, .. } = command
+            {
                 confirmation.check_impact(*is_confirmed)?;
             }
-            data.extend(store.author().map(|author| ("author".to_owned(), author)));
+            if let Some(author) = store.author() {
+                data.insert("author".to_owned(), author);
+            }
             store.write(name, data)?;
         }
         None => {
@@ -132,6 +138,7 @@ fn execute(
             }
         }
     }
+
     let Some(timeout) = wait else { return Ok("not confirmed".to_owned()) };
     confirmation.wait(name, data.as_deref(), timeout)
 }
@@ -175,27 +182,26 @@ fn find(
             (name, Some(key))
         }
     };
-    let found = config.clusters.iter().find(|cluster| cluster.name.as_str() == name).cloned();
+    if let Some(cluster) = config.clusters.iter().find(|cluster| cluster.name.as_str() == name) {
+        return Ok((cluster.clone(), service));
+    }
     // A registered cluster is not in the configuration, but all of them share their settings. Only the
     // credentials are missing.
-    let registered = || {
-        let secrets = config.cluster_secrets.as_ref().filter(|_| has_kubeconfig)?;
-        Some(secrets.cluster_config(&Label::parse(name).ok()?, &Registration::default()))
-    };
-    let cluster = found.or_else(registered).ok_or_else(|| {
-        let known: Vec<String> = config.clusters.iter().map(|cluster| cluster.name.to_string()).collect();
-        let hint = if config.cluster_secrets.is_some() {
-            "; a registered cluster needs --kubeconfig or --context"
-        } else {
-            ""
-        };
-        let known = nearest_names(name, &known);
-        match server.pod() {
-            Some(pod) => format!("{target}: {pod} has no Kubernetes cluster {name:?}, only {known}"),
-            None => format!("{target}: there is no cluster {name:?} in {}, only {known}{hint}", config.path.display()),
-        }
-    })?;
-    Ok((cluster, service))
+    if has_kubeconfig
+        && let Some(secrets) = &config.cluster_secrets
+        && let Ok(name) = Label::parse(name)
+    {
+        return Ok((secrets.cluster_config(&name, &Registration::default()), service));
+    }
+
+    let known: Vec<String> = config.clusters.iter().map(|cluster| cluster.name.to_string()).collect();
+    let known = nearest_names(name, &known);
+    let hint =
+        if config.cluster_secrets.is_some() { "; a registered cluster needs --kubeconfig or --context" } else { "" };
+    Err(match server.pod() {
+        Some(pod) => format!("{target}: {pod} has no Kubernetes cluster {name:?}, only {known}"),
+        None => format!("{target}: there is no cluster {name:?} in {}, only {known}{hint}", config.path.display()),
+    })
 }
 
 /// Returns the name of the directive's ConfigMap. Each target has one name, so a new directive replaces the previous one.
@@ -239,7 +245,7 @@ fn data(
     if until.is_some_and(|until| until <= now) {
         return Err(format!("--until {}: is in the past", options.until.as_deref().unwrap_or_default()));
     }
-    let format_time = |time: Timestamp| time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+
     let fields = [
         ("action", Some(action.to_owned())),
         ("service", service.map(ToString::to_string)),
@@ -251,15 +257,19 @@ fn data(
     Ok(Some(fields.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()))
 }
 
+fn format_time(time: Timestamp) -> String {
+    time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+}
+
 /// Parses a time, or a duration from `now`.
 fn parse_time(option: &str, text: &str, now: Timestamp) -> Result<Timestamp, String> {
     if let Some(duration) = parse_duration(text) {
         let time = SignedDuration::try_from(duration).ok().and_then(|duration| now.checked_add(duration).ok());
         return time.ok_or_else(|| format!("{option} {text}: is out of range"));
     }
-    let error =
-        |_| format!("{option} {text}: is neither a time such as 2026-01-31T18:00:00Z nor a duration such as 30m or 1d");
-    text.parse().map_err(error)
+    text.parse().map_err(|_| {
+        format!("{option} {text}: is neither a time such as 2026-01-31T18:00:00Z nor a duration such as 30m or 1d")
+    })
 }
 
 #[cfg(test)]

@@ -99,15 +99,17 @@ impl Confirmation<'_> {
     pub fn wait(&self, name: &str, data: Option<&DirectiveData>, timeout: Duration) -> Result<String, String> {
         let start = Instant::now();
         loop {
-            let reason =
-                match self.ask().map(|known| (progress(&known, name, data, Timestamp::now()), known.lagging_voters)) {
-                    Ok((Ok(state), lagging)) if lagging.is_empty() => return Ok(state),
-                    Ok((Ok(_), lagging)) => {
-                        format!("it has applied the change, but the ballots of {} do not show it", lagging.join(", "))
+            let reason = match self.ask() {
+                Ok(known) => match progress(&known, name, data, Timestamp::now()) {
+                    Ok(state) if known.lagging_voters.is_empty() => return Ok(state),
+                    Ok(_) => {
+                        let lagging = known.lagging_voters.join(", ");
+                        format!("it has applied the change, but the ballots of {lagging} do not show it")
                     }
-                    Ok((Err(reason), _)) => reason.to_owned(),
-                    Err(error) => error,
-                };
+                    Err(reason) => reason.to_owned(),
+                },
+                Err(error) => error,
+            };
             if start.elapsed() >= timeout {
                 let cluster = &self.cluster.name;
                 let server = self.server;
@@ -143,10 +145,13 @@ fn progress(
     if !known.is_applied {
         return Err("it has read the change, but is still computing answers");
     }
-    let starts_later = data.and_then(|data| data.get("from")?.parse().ok()).is_some_and(|from: Timestamp| from > now);
+
+    let from: Option<Timestamp> = data.and_then(|data| data.get("from")?.parse().ok());
+    let starts_later = from.is_some_and(|from| from > now);
     if !starts_later && current.is_some_and(|current| current.phase == "scheduled") {
         return Err("it has read the change, but its clock is behind, so the directive starts later");
     }
+
     let fails_open = known.service.as_ref().is_some_and(|service| service.fails_open);
     Ok(match current {
         None => "confirmed".to_owned(),
@@ -159,12 +164,11 @@ fn progress(
 
 /// Reports whether the directive (operator's override) that the server reports in `status` has the content `data`.
 fn is_same(status: &DirectiveStatus, data: &DirectiveData) -> bool {
-    let field = |key: &str| data.get(key).map(String::as_str);
-    Some(status.action.as_str()) == field("action")
-        && status.service.as_deref() == field("service")
+    Some(&status.action) == data.get("action")
+        && status.service.as_ref() == data.get("service")
         && status.from.as_deref() == start(data)
-        && status.until.as_deref() == field("until")
-        && status.reason == field("reason").unwrap_or_default()
+        && status.until.as_ref() == data.get("until")
+        && status.reason == data.get("reason").map_or("", String::as_str)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use signpost_core::settings::{ClusterConfig, ClusterSource};
+use signpost_core::settings::{ClusterConfig, ClusterSource, Config};
 use signpost_kube::{ApiClient, ApiError, ErrorReason, Timing};
 
 use super::confirmation::Confirmation;
@@ -49,30 +49,64 @@ impl ClusterAccess {
     /// Returns the kubeconfig and context with which the command writes to the API server of the target's cluster.
     async fn source(&self, target: &Confirmation<'_>) -> Result<ClusterSource, String> {
         let Confirmation { config, server, cluster, .. } = *target;
-        let source = |context| ClusterSource::Kubeconfig { file: self.kubeconfig.clone(), context };
+        let name = &cluster.name;
         if self.context.is_some() {
-            return Ok(source(self.context.clone()));
+            return Ok(self.kubeconfig_source(self.context.clone()));
         }
-        let exists = |source: &ClusterSource| KubeContext::read(source).is_some();
-        let names = [Some(cluster.name.to_string()), KubeContext::read(&cluster.source).map(|context| context.name)];
-        let of_init = own_credentials(&config.path, &cluster.name).filter(|_| self.kubeconfig.is_none());
-        let named = of_init.into_iter().chain(names.into_iter().flatten().map(|name| source(Some(name)))).find(exists);
-        match (&self.kubeconfig, named) {
-            (None, named) if server.pod().is_some() => Ok(named.unwrap_or_else(|| source(None))),
-            (None, Some(own)) if cluster.source.peer().is_some() || is_read_only(cluster).await => Ok(own),
-            (None, None) if cluster.source.peer().is_some() => {
-                let name = &cluster.name;
-                let remedy = "select the cluster with --context";
-                Err(format!("peers cannot write, and your kubeconfig has no context \"{name}\": {remedy}"))
-            }
-            (None, _) => Ok(cluster.source.clone()),
-            (Some(file), named) => named.or(Some(source(None)).filter(exists)).ok_or_else(|| {
-                let file = file.display();
-                let name = &cluster.name;
-                format!("{file} cannot be read, or has neither a context \"{name}\" nor a current context: check the path, or use --context")
-            }),
+        let named = self.find_named_context(config, cluster);
+        let current = self.kubeconfig_source(None);
+
+        if let Some(file) = &self.kubeconfig {
+            return match named {
+                Some(source) => Ok(source),
+                None if has_context(&current) => Ok(current),
+                None => Err(format!(
+                    "{} cannot be read, or has neither a context \"{name}\" nor a current context: check the path, or use \
+                     --context",
+                    file.display()
+                )),
+            };
+        }
+        // The configuration of a pod comes without credentials.
+        if server.pod().is_some() {
+            return Ok(named.unwrap_or(current));
+        }
+        if cluster.source.peer().is_some() {
+            let remedy = "select the cluster with --context";
+            return named
+                .ok_or_else(|| format!("peers cannot write, and your kubeconfig has no context \"{name}\": {remedy}"));
+        }
+        match named {
+            Some(source) if is_read_only(cluster).await => Ok(source),
+            Some(_) | None => Ok(cluster.source.clone()),
         }
     }
+
+    /// Returns the first of the user's contexts that exists: the one that installed the cluster (unless `--kubeconfig` is
+    /// given), the one with the cluster's name, or the one that the configuration names.
+    fn find_named_context(&self, config: &Config, cluster: &ClusterConfig) -> Option<ClusterSource> {
+        let mut candidates = Vec::new();
+        if self.kubeconfig.is_none()
+            && let Some(source) = own_credentials(&config.path, &cluster.name)
+        {
+            candidates.push(source);
+        }
+        candidates.push(self.kubeconfig_source(Some(cluster.name.to_string())));
+        if let Some(configured) = KubeContext::read(&cluster.source) {
+            candidates.push(self.kubeconfig_source(Some(configured.name)));
+        }
+        candidates.into_iter().find(has_context)
+    }
+
+    /// Returns a context in the file of `--kubeconfig`, or in the user's kubeconfig. `None` selects the current context.
+    fn kubeconfig_source(&self, context: Option<String>) -> ClusterSource {
+        ClusterSource::Kubeconfig { file: self.kubeconfig.clone(), context }
+    }
+}
+
+/// Reports whether the kubeconfig of `source` can be read and has the context that `source` selects.
+fn has_context(source: &ClusterSource) -> bool {
+    KubeContext::read(source).is_some()
 }
 
 /// Reports whether the API server denies directives to the credentials in the configuration, as after `signpost init`.
@@ -90,8 +124,10 @@ pub async fn verify(target: &Confirmation<'_>, access: &ClusterAccess, known: &K
     let source = access.source(target).await?;
     let api = open(name.as_str(), &source, Timing::default()).await.map_err(|error| error.to_string())?;
     let context = KubeContext::read(&source);
-    let subject =
-        context.as_ref().map_or("the configured API server".to_owned(), |c| format!("the context {:?}", c.name));
+    let subject = match &context {
+        Some(context) => format!("the context {:?}", context.name),
+        None => "the configured API server".to_owned(),
+    };
 
     let given = access.cluster_uid.clone().map(|uid| KnownUid { uid, origin: "--cluster-uid".to_owned() });
     let mut expected: Vec<KnownUid> = known.get(name).cloned().into_iter().chain(given).collect();
@@ -108,11 +144,13 @@ pub async fn verify(target: &Confirmation<'_>, access: &ClusterAccess, known: &K
             )),
         };
     }
+
     // The address of a server proves nothing: behind an access proxy, the credentials select the cluster.
     let found = api.cluster_uid().await.map_err(|error| describe_unreadable_uid(&subject, &error))?;
     if expected.is_empty() {
-        let failed = |error| describe_unknown_uid(cluster, &format!("its configured credentials fail ({error})"));
-        let uid = configured_uid(cluster).await.map_err(failed)?;
+        let uid = configured_uid(cluster)
+            .await
+            .map_err(|error| describe_unknown_uid(cluster, &format!("its configured credentials fail ({error})")))?;
         expected.push(KnownUid { uid, origin: "its configured credentials".to_owned() });
     }
     let Some(expected) = expected.iter().find(|expected| expected.uid != found) else { return Ok(api) };

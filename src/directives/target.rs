@@ -5,8 +5,7 @@ use signpost_core::model::{HostName, ServiceKey};
 use signpost_core::settings::{ClusterConfig, Config, ExportRule, Namespaces};
 
 use super::store::DirectiveStore;
-use crate::report::directives::DirectiveStatus;
-use crate::report::directives::{ClusterDirectives, NamedDirective, ServiceTarget};
+use crate::report::directives::{ClusterDirectives, DirectiveStatus, ServiceTarget};
 use crate::report::services::lists_services;
 use crate::source::dispatch;
 
@@ -29,14 +28,9 @@ pub fn check_service(
         let name = &cluster.name;
         return Err(format!("no host name in {name} has {service} as its only backend Service: use {name}/HOST"));
     }
-    let all = ClusterConfig { export: ExportRule::All, namespaces: Namespaces::All, ..cluster.clone() };
-    let is_target = |object: &Object| matches!(object, Object::Service(other) if other.key == *service);
-    let exists = match dispatch::read_once(&all, &config.limits) {
-        Some(contents) => contents.of_kind(ObjectKind::Service).iter().any(is_target),
-        None => store.shows_service(service),
-    };
+
     let name = &cluster.name;
-    if exists {
+    if has_service(config, cluster, store, service) {
         return Err(format!(
             "{name} has the Service {service}, but does not export it: {}",
             export_rule(cluster, service)
@@ -57,6 +51,18 @@ pub fn check_service(
     })
 }
 
+/// Reports whether the cluster has the Service, regardless of its rules for exports.
+fn has_service(config: &Config, cluster: &ClusterConfig, store: &DirectiveStore, service: &ServiceKey) -> bool {
+    let unrestricted = ClusterConfig { export: ExportRule::All, namespaces: Namespaces::All, ..cluster.clone() };
+    let Some(contents) = dispatch::read_once(&unrestricted, &config.limits) else {
+        return store.shows_service(service);
+    };
+    contents
+        .of_kind(ObjectKind::Service)
+        .iter()
+        .any(|object| matches!(object, Object::Service(found) if found.key == *service))
+}
+
 /// Checks that the cluster serves the host name. `found` is what the running server knows about the name.
 pub fn check_host(
     config: &Config,
@@ -66,10 +72,11 @@ pub fn check_host(
 ) -> Result<(), String> {
     let ServiceTarget { exported_by, alternatives, ignored_claims, .. } = found;
     let name = &cluster.name;
-    if exported_by.iter().any(|other| other == name.as_str()) {
+    if exported_by.iter().any(|exporter| exporter == name.as_str()) {
         return Ok(());
     }
-    let wildcards = alternatives.iter().filter(|other| HostName::parse(other).is_ok_and(|other| other.covers(host)));
+    let wildcards =
+        alternatives.iter().filter(|served| HostName::parse(served).is_ok_and(|served| served.covers(host)));
     Err(if let Some(claim) = ignored_claims.first() {
         format!("{name} does not serve {host}: {claim}")
     } else if config.host_zone(host).is_none() {
@@ -116,12 +123,14 @@ pub fn nearest_names(written: &str, names: &[String]) -> String {
 
 /// Returns the end of a "no such directive" error: a list of what the existing directives (such as drains) apply to.
 pub fn other_targets(known: ClusterDirectives) -> String {
-    let target = |directive: NamedDirective| {
+    let mut targets = Vec::new();
+    for directive in known.directives {
         let DirectiveStatus { cluster, service, .. } = directive.status;
-        let service = service.map(|service| format!("/{service}")).unwrap_or_default();
-        format!("{cluster}{service}")
-    };
-    let targets: Vec<String> = known.directives.into_iter().map(target).collect();
+        targets.push(match service {
+            Some(service) => format!("{cluster}/{service}"),
+            None => cluster,
+        });
+    }
     if targets.is_empty() { String::new() } else { format!(", only for {}", nearest_names("", &targets)) }
 }
 
