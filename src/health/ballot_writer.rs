@@ -58,13 +58,16 @@ impl BallotWriter {
                 }
                 continue;
             };
+
             self.writes.failed.fetch_add(1, Relaxed);
-            if logged_error.replace(error.reason()) != Some(error.reason()) {
+            if logged_error != Some(error.reason()) {
+                logged_error = Some(error.reason());
                 let reason = error.reason().label();
                 let error = error.to_string();
                 warn!(%cluster, lease = %ballot.instance, reason, error, "cannot write votes, retrying");
             }
-            sleep_until(start + error.retry_after().unwrap_or_default().clamp(BALLOT_INTERVAL, MAX_RETRY_DELAY)).await;
+            let pause = error.retry_after().unwrap_or_default().clamp(BALLOT_INTERVAL, MAX_RETRY_DELAY);
+            sleep_until(start + pause).await;
         }
     }
 
@@ -118,9 +121,16 @@ impl BallotWriter {
 pub fn instance_name() -> String {
     let name =
         variable("POD_NAME").unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned());
-    let allowed = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c.to_ascii_lowercase() } else { '-' };
-    let name: String = name.chars().map(allowed).take(200).collect();
-    Some(name.trim_matches(['-', '.'])).filter(|name| !name.is_empty()).unwrap_or("signpost").to_owned()
+    let name: String = name.chars().map(object_name_character).take(200).collect();
+    match name.trim_matches(['-', '.']) {
+        "" => "signpost".to_owned(),
+        trimmed => trimmed.to_owned(),
+    }
+}
+
+/// Returns a character in lower case, or a hyphen if the name of a Kubernetes object cannot contain it.
+fn object_name_character(character: char) -> char {
+    if character.is_ascii_alphanumeric() || character == '.' { character.to_ascii_lowercase() } else { '-' }
 }
 
 fn variable(name: &str) -> Option<String> {

@@ -66,11 +66,12 @@ impl ProbeCounters {
         self.failed.write(scrape, name, "result", help);
         let help = "Probes that were delayed by a limit on concurrent probes, by the kind of limit.";
         self.delays.write(scrape, "signpost_probe_delays_total", "limit", help);
-        let micros = |total: &AtomicU64| Duration::from_micros(total.load(Relaxed));
         let help = "Total duration of all successful probes in seconds.";
-        scrape.counter("signpost_probe_success_duration_seconds_total", help, &[], micros(&self.success_micros));
+        let duration = Duration::from_micros(self.success_micros.load(Relaxed));
+        scrape.counter("signpost_probe_success_duration_seconds_total", help, &[], duration);
         let help = "Total duration of all delays of probes in seconds.";
-        scrape.counter("signpost_probe_delay_duration_seconds_total", help, &[], micros(&self.delay_micros));
+        let duration = Duration::from_micros(self.delay_micros.load(Relaxed));
+        scrape.counter("signpost_probe_delay_duration_seconds_total", help, &[], duration);
         let help = "Seconds between two TCP probes of one address.";
         scrape.gauge("signpost_probe_interval_seconds", help, &[], Duration::from_millis(self.interval.load(Relaxed)));
     }
@@ -121,6 +122,28 @@ struct ScheduledProbe {
 struct TargetCounts {
     all: usize,
     by_address: HashMap<IpAddr, usize>,
+}
+
+impl TargetCounts {
+    fn add(&mut self, address: IpAddr) {
+        self.all += 1;
+        *self.by_address.entry(address).or_default() += 1;
+    }
+
+    fn remove(&mut self, address: IpAddr) {
+        self.all -= 1;
+        if let Entry::Occupied(mut targets) = self.by_address.entry(address) {
+            *targets.get_mut() -= 1;
+            if *targets.get() == 0 {
+                targets.remove();
+            }
+        }
+    }
+}
+
+/// Returns the position of a probe's kind in [`Prober::counts`].
+fn kind_index(probe: &Probe) -> usize {
+    usize::from(probe.spec.is_some())
 }
 
 /// Task that probes all targets.
@@ -212,37 +235,12 @@ impl Prober {
             // The health monitor already excludes addresses that must not be probed. This check is a second
             // safeguard.
             ProberCommand::Start(probe, _) if !may_be_probed(probe.address) => {}
-            ProberCommand::Start(probe, cluster) => {
-                let at = Instant::now() + self.rules(&probe).interval * self.random.below(1024) / 1024;
-                let ScheduledProbe { requesters, .. } = self.probes.entry(probe).or_insert_with_key(|probe| {
-                    let counts = &mut self.counts[usize::from(probe.spec.is_some())];
-                    counts.all += 1;
-                    *counts.by_address.entry(probe.address).or_default() += 1;
-                    let (at, passed_limits) = self.unused_turns.remove(probe).unwrap_or((at, 0));
-                    self.schedule.insert((at, probe.clone()));
-                    ScheduledProbe { next_start: Some(at), passed_limits, ..ScheduledProbe::default() }
-                });
-                requesters.retain(|known| *known != cluster);
-                // Clusters that no longer exist are only removed here.
-                requesters.drain(..(requesters.len() + 1).saturating_sub(MAX_CLUSTERS));
-                requesters.push(cluster);
-            }
+            ProberCommand::Start(probe, cluster) => self.add_target(probe, cluster),
             ProberCommand::Stop(probe) => {
                 let Some(state) = self.probes.remove(&probe) else { return };
-                let counts = &mut self.counts[usize::from(probe.spec.is_some())];
-                counts.all -= 1;
-                if let Entry::Occupied(mut targets) = counts.by_address.entry(probe.address) {
-                    *targets.get_mut() -= 1;
-                    if *targets.get() == 0 {
-                        targets.remove();
-                    }
-                }
-                match state.next_start {
-                    Some(at) if state.passed_limits > 0 && self.unused_turns.len() < MAX_UNUSED_TURNS => {
-                        self.unused_turns.insert(probe, (at, state.passed_limits));
-                    }
-                    Some(at) => _ = self.schedule.remove(&(at, probe)),
-                    None => {}
+                self.counts[kind_index(&probe)].remove(probe.address);
+                if let Some(at) = state.next_start {
+                    self.unschedule(probe, at, state.passed_limits);
                 }
             }
             ProberCommand::Hurry(probe) => {
@@ -256,15 +254,48 @@ impl Prober {
             }
             ProberCommand::Configure(config) => self.config = config,
         }
+
         // With too many targets, each is probed less often.
         let min_interval = Duration::from_secs_f64(self.probes.len() as f64 / f64::from(MAX_PROBES_PER_SECOND));
         let interval = self.config.interval.unwrap_or_else(|| default_probe_interval(self.counts[0].all, 1));
         self.counters.interval.store(interval.max(min_interval).as_millis() as u64, Relaxed);
     }
 
+    /// Adds `cluster` to the clusters that need `probe`, and schedules the probe if it is new.
+    fn add_target(&mut self, probe: Probe, cluster: Requester) {
+        // The first probes are spread over one interval.
+        let random_start = Instant::now() + self.rules(&probe).interval * self.random.below(1024) / 1024;
+        let state = match self.probes.entry(probe) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let probe = entry.key();
+                self.counts[kind_index(probe)].add(probe.address);
+                let (at, passed_limits) = self.unused_turns.remove(probe).unwrap_or((random_start, 0));
+                self.schedule.insert((at, probe.clone()));
+                entry.insert(ScheduledProbe { next_start: Some(at), passed_limits, ..ScheduledProbe::default() })
+            }
+        };
+
+        state.requesters.retain(|known| *known != cluster);
+        // No command removes a cluster that no longer exists, so the oldest entries make room.
+        let excess = (state.requesters.len() + 1).saturating_sub(MAX_CLUSTERS);
+        state.requesters.drain(..excess);
+        state.requesters.push(cluster);
+    }
+
+    /// Cancels the start of a stopped probe, which is scheduled for `at`. If the probe has a turn in the queue of a rate limit,
+    /// its entry stays in the schedule, and the turn is kept until then.
+    fn unschedule(&mut self, probe: Probe, at: Instant, passed_limits: usize) {
+        if passed_limits > 0 && self.unused_turns.len() < MAX_UNUSED_TURNS {
+            self.unused_turns.insert(probe, (at, passed_limits));
+        } else {
+            self.schedule.remove(&(at, probe));
+        }
+    }
+
     /// Returns the interval, timeout and thresholds of a target's probes. Rate limits can delay probes beyond the interval.
     fn rules(&self, probe: &Probe) -> ProbeRules {
-        let TargetCounts { all, by_address } = &self.counts[usize::from(probe.spec.is_some())];
+        let TargetCounts { all, by_address } = &self.counts[kind_index(probe)];
         let with_same_address = by_address.get(&probe.address).copied().unwrap_or_default();
         probe.rules(&self.config, default_probe_interval(*all, with_same_address))
     }
@@ -317,7 +348,8 @@ impl Prober {
     fn record_time(&mut self, cluster: Requester, address: IpAddr, time: Duration, now: Instant) {
         let times = self.round.entry(cluster).or_default();
         if times.len() < MAX_TIMED_ADDRESSES || times.contains_key(&address) {
-            times.entry(address).and_modify(|shortest| *shortest = time.min(*shortest)).or_insert(time);
+            let shortest = times.entry(address).or_insert(time);
+            *shortest = time.min(*shortest);
         }
         if now >= self.round_end {
             self.round_end = now + ROUND;
@@ -339,6 +371,7 @@ impl Prober {
             }
             Err(failure) => self.counters.failed.increment(failure),
         }
+
         let rules = self.rules(&probe);
         // The probe may have been stopped while it was running.
         let state = self.probes.get_mut(&probe)?;
@@ -346,18 +379,22 @@ impl Prober {
         if state.next_start.is_some() {
             return None;
         }
+
         let failure = result.err();
         let is_declined = failure.is_some_and(ProbeFailure::is_declined);
         let result = ProbeResult { success: result.is_ok(), is_declined, connection };
         let start = Moment(start - self.started);
         let changed = state.history.record(result, start..start + duration, rules.thresholds);
+
+        // A target that keeps failing is reported again when the reason changes.
         let has_new_reason = failure.is_some() && failure != state.failure;
-        let reported = changed.or(state.history.state().filter(|known| *known != ProbeState::Up && has_new_reason));
-        let update = reported.map(|reported| {
+        let still_failing = state.history.state().filter(|known| *known != ProbeState::Up && has_new_reason);
+        let mut update = None;
+        if let Some(reported) = changed.or(still_failing) {
             state.failure = failure;
             let failure = failure.map(|failure| failure.describe(connection).into());
-            ProbeUpdate { probe: probe.clone(), state: reported, failure }
-        });
+            update = Some(ProbeUpdate { probe: probe.clone(), state: reported, failure });
+        }
         self.schedule_probe(probe, rules);
         update
     }

@@ -110,23 +110,24 @@ pub struct TlsConnectors {
 
 impl TlsConnectors {
     pub fn new() -> TlsConnectors {
-        let connector = |protocols: &[&str]| {
-            let provider = Arc::new(rustls::crypto::ring::default_provider());
-            let verifier = Arc::new(AnyCertificate(provider.clone()));
-            let mut config = rustls::ClientConfig::builder_with_provider(provider)
-                .with_safe_default_protocol_versions()
-                .expect("ring supports TLS 1.2 and 1.3")
-                .dangerous()
-                .with_custom_certificate_verifier(verifier)
-                .with_no_client_auth();
-            config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
-            // Every probe makes a full handshake, so that no session data of up to 50,000 servers has to be
-            // stored.
-            config.resumption = rustls::client::Resumption::disabled();
-            TlsConnector::from(Arc::new(config))
-        };
         TlsConnectors { http: connector(&["http/1.1", "h2"]), grpc: connector(&["h2"]), any_protocol: connector(&[]) }
     }
+}
+
+/// Returns a connector that offers `protocols` with ALPN and accepts every certificate.
+fn connector(protocols: &[&str]) -> TlsConnector {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = Arc::new(AnyCertificate(provider.clone()));
+    let mut config = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("ring supports TLS 1.2 and 1.3")
+        .dangerous()
+        .with_custom_certificate_verifier(verifier)
+        .with_no_client_auth();
+    config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+    // Every probe makes a full handshake, so that no session data of up to 50,000 servers has to be stored.
+    config.resumption = rustls::client::Resumption::disabled();
+    TlsConnector::from(Arc::new(config))
 }
 
 /// Outcome of a health probe: the result of the connection attempt, and the result of the whole probe.
@@ -167,30 +168,52 @@ async fn connect(
     timeouts: &ProbeTimeouts,
     spare_sockets: &Semaphore,
 ) -> io::Result<(TcpStream, Duration)> {
-    let attempt = || async {
-        let start = Instant::now();
-        TcpStream::connect(address).await.map(|stream| (stream, start.elapsed()))
-    };
-    let retry = |time| async move {
-        sleep(time - timeouts.first_retry).await;
-        let _socket = spare_sockets.try_acquire().ok()?;
-        // A local error, such as a lack of files, must not end the other attempts.
-        Some(attempt().await).filter(|result| result.as_ref().err().is_none_or(is_refusal))
-    };
-    let retries = async {
-        // Most probes end during this wait, and allocate nothing.
-        sleep(timeouts.first_retry).await;
-        let mut running = FuturesUnordered::from_iter(timeouts.retry_times().map(retry));
-        loop {
-            if let Some(result) = running.next().await? {
-                return Some(result);
-            }
-        }
-    };
     tokio::select! {
         biased;
-        result = attempt() => result,
-        Some(result) = retries => result,
+        result = connect_once(address) => result,
+        Some(result) = retry_connection(address, timeouts, spare_sockets) => result,
+    }
+}
+
+async fn connect_once(address: SocketAddr) -> io::Result<(TcpStream, Duration)> {
+    let start = Instant::now();
+    let stream = TcpStream::connect(address).await?;
+    Ok((stream, start.elapsed()))
+}
+
+/// Runs the further connection attempts of a probe. Returns the first response, or `None` if all have ended without one.
+async fn retry_connection(
+    address: SocketAddr,
+    timeouts: &ProbeTimeouts,
+    spare_sockets: &Semaphore,
+) -> Option<io::Result<(TcpStream, Duration)>> {
+    // Most probes end during this wait, and allocate nothing.
+    sleep(timeouts.first_retry).await;
+    let mut attempts = FuturesUnordered::new();
+    for time in timeouts.retry_times() {
+        attempts.push(connect_after(time - timeouts.first_retry, address, spare_sockets));
+    }
+    while let Some(attempt) = attempts.next().await {
+        if attempt.is_some() {
+            return attempt;
+        }
+    }
+    None
+}
+
+/// Makes one further connection attempt after `delay`. Returns `None` if no socket is spare, or after an error other than
+/// a refusal.
+async fn connect_after(
+    delay: Duration,
+    address: SocketAddr,
+    spare_sockets: &Semaphore,
+) -> Option<io::Result<(TcpStream, Duration)>> {
+    sleep(delay).await;
+    let _socket = spare_sockets.try_acquire().ok()?;
+    match connect_once(address).await {
+        // A local error, such as a lack of files, must not end the other attempts.
+        Err(error) if !is_refusal(&error) => None,
+        response => Some(response),
     }
 }
 
@@ -216,6 +239,7 @@ async fn check_over_tls(
         let _ = stream.set_zero_linger();
         return check_service(stream, address, request, true).await;
     }
+
     let host = match &request.host {
         Some(name) => ServerName::try_from(name.to_string()).map_err(|_| ProbeFailure::Tls)?,
         None => ServerName::from(address.ip()),
@@ -237,39 +261,37 @@ async fn check_service<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     request: &ProbeRequest,
     is_http2: bool,
 ) -> Result<(), ProbeFailure> {
-    let default_port = if request.tls { 443 } else { 80 };
-    let host = match &request.host {
-        Some(name) => name.to_string(),
-        None if address.is_ipv6() => format!("[{}]", address.ip()),
-        None => address.ip().to_string(),
-    };
-    let authority = if address.port() == default_port { host } else { format!("{host}:{}", address.port()) };
+    let authority = authority(address, request);
     let (reader, writer) = tokio::io::split(stream);
     let mut limited = reader.take(MAX_RESPONSE_BYTES + 1);
     let stream = tokio::io::join(&mut limited, writer);
-    let uri = |path: &str| {
-        let uri = Uri::builder().scheme(if request.tls { "https" } else { "http" }).authority(&*authority);
-        uri.path_and_query(path).build().map_err(|_| ProbeFailure::InvalidResponse)
-    };
-    let health_check = || uri(&format!("/{GRPC_HEALTH_SERVICE}/Check"));
+
     let result = match &request.kind {
         RequestKind::Handshake => Ok(()),
         RequestKind::Http { path, status: (first, last) } => {
-            let status = match is_http2 {
-                true => get_over_http2(stream, uri(path)?).await,
-                false => get_over_http1(stream, &authority, path).await,
+            let status = if is_http2 {
+                get_over_http2(stream, uri(request, &authority, path)?).await
+            } else {
+                get_over_http1(stream, &authority, path).await
             };
-            status.and_then(|status| {
-                (*first..=*last).contains(&status).then_some(()).ok_or(ProbeFailure::Status(Some(status)))
-            })
+            match status {
+                Ok(status) if (*first..=*last).contains(&status) => Ok(()),
+                Ok(status) => Err(ProbeFailure::Status(Some(status))),
+                Err(failure) => Err(failure),
+            }
         }
-        RequestKind::Grpc { service } => call_grpc(stream, health_check()?, service).await.and_then(check_health),
+        RequestKind::Grpc { service } => {
+            let uri = uri(request, &authority, &format!("/{GRPC_HEALTH_SERVICE}/Check"))?;
+            call_grpc(stream, uri, service).await.and_then(check_health)
+        }
         RequestKind::GrpcRoute { service } => {
             let is_health = **service == *GRPC_HEALTH_SERVICE;
-            let uri = if is_health { health_check() } else { uri(&format!("/{service}/{UNKNOWN_METHOD}")) };
-            check_route(call_grpc(stream, uri?, "").await, is_health)
+            let method = if is_health { "Check" } else { UNKNOWN_METHOD };
+            let uri = uri(request, &authority, &format!("/{service}/{method}"))?;
+            check_route(call_grpc(stream, uri, "").await, is_health)
         }
     };
+
     // At the limit, the HTTP client only sees a closed connection.
     if limited.limit() == 0 && result == Err(ProbeFailure::InvalidResponse) {
         Err(ProbeFailure::TooLong)
@@ -278,13 +300,33 @@ async fn check_service<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     }
 }
 
+/// Returns the host of a request, with the port unless that is the default of the scheme.
+fn authority(address: SocketAddr, request: &ProbeRequest) -> String {
+    let default_port = if request.tls { 443 } else { 80 };
+    let host = match &request.host {
+        Some(name) => name.to_string(),
+        None if address.is_ipv6() => format!("[{}]", address.ip()),
+        None => address.ip().to_string(),
+    };
+    if address.port() == default_port { host } else { format!("{host}:{}", address.port()) }
+}
+
+fn uri(request: &ProbeRequest, authority: &str, path: &str) -> Result<Uri, ProbeFailure> {
+    let scheme = if request.tls { "https" } else { "http" };
+    Uri::builder().scheme(scheme).authority(authority).path_and_query(path).build().map_err(invalid)
+}
+
+/// Converts an error of the HTTP libraries. Its text is dropped, because it could quote the response.
+fn invalid(_: impl std::error::Error) -> ProbeFailure {
+    ProbeFailure::InvalidResponse
+}
+
 /// Sends a `GET` request and returns the status. The body is not read, because it can be large or endless.
 async fn get_over_http1<S: AsyncRead + AsyncWrite + Send + Unpin>(
     stream: S,
     authority: &str,
     path: &str,
 ) -> Result<u16, ProbeFailure> {
-    let invalid = |_: hyper::Error| ProbeFailure::InvalidResponse;
     let request = Request::builder()
         .method(Method::GET)
         .uri(path)
@@ -293,10 +335,11 @@ async fn get_over_http1<S: AsyncRead + AsyncWrite + Send + Unpin>(
         .header(ACCEPT, "*/*")
         .header(CONNECTION, "close")
         .body(Empty::<Bytes>::new())
-        .map_err(|_| ProbeFailure::InvalidResponse)?;
+        .map_err(invalid)?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(invalid)?;
-    Ok(drive(connection, sender.send_request(request)).await.map_err(invalid)?.status().as_u16())
+    let response = drive(connection, sender.send_request(request)).await.map_err(invalid)?;
+    Ok(response.status().as_u16())
 }
 
 async fn get_over_http2<S: AsyncRead + AsyncWrite + Send + Unpin>(stream: S, uri: Uri) -> Result<u16, ProbeFailure> {
@@ -326,12 +369,7 @@ async fn exchange_over_http2<
     body: Option<Bytes>,
     read: impl FnOnce(Response<h2::RecvStream>) -> F,
 ) -> Result<T, ProbeFailure> {
-    let invalid = |_: h2::Error| ProbeFailure::InvalidResponse;
-    let request = request
-        .version(Version::HTTP_2)
-        .header(USER_AGENT, AGENT)
-        .body(())
-        .map_err(|_| ProbeFailure::InvalidResponse)?;
+    let request = request.version(Version::HTTP_2).header(USER_AGENT, AGENT).body(()).map_err(invalid)?;
     let (sender, connection) = h2::client::Builder::new()
         .enable_push(false)
         .initial_window_size(HTTP2_WINDOW)
@@ -342,7 +380,9 @@ async fn exchange_over_http2<
     let exchange = async {
         let mut sender = sender.ready().await.map_err(invalid)?;
         let (response, mut sending) = sender.send_request(request, body.is_none()).map_err(invalid)?;
-        body.map_or(Ok(()), |body| sending.send_data(body, true)).map_err(invalid)?;
+        if let Some(body) = body {
+            sending.send_data(body, true).map_err(invalid)?;
+        }
         read(response.await.map_err(invalid)?).await
     };
     drive(connection, exchange).await
@@ -374,15 +414,16 @@ async fn call_grpc<S: AsyncRead + AsyncWrite + Send + Unpin>(
 }
 
 async fn read_grpc_reply(response: Response<h2::RecvStream>) -> Result<GrpcReply, ProbeFailure> {
-    let invalid = |_: h2::Error| ProbeFailure::InvalidResponse;
     if response.status() != 200 {
         return Err(ProbeFailure::Status(Some(response.status().as_u16())));
     }
     // The response to a failed call may consist of headers only.
-    if let Some(reply) = GrpcReply::new(response.headers(), Vec::new()).filter(|reply| reply.status != grpc_status::OK)
+    if let Some(reply) = GrpcReply::new(response.headers(), Vec::new())
+        && reply.status != grpc_status::OK
     {
         return Ok(reply);
     }
+
     let mut body = response.into_body();
     let mut octets = Vec::new();
     while let Some(data) = body.data().await {

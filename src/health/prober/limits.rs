@@ -75,15 +75,11 @@ impl ProbeLimit {
     /// Returns the destination whose probes this limit counts, such as the network of `probe`, and its allowed probes per
     /// second. Returns `None` for `Running`, and for the limits on names if the probe has no host name.
     fn rate(self, probe: &Probe) -> Option<(Destination, u32)> {
-        let host = || match probe.spec.as_ref().map(|spec| &spec.method) {
-            Some(ProbeMethod::Request(ProbeRequest { host, .. })) => host.as_ref(),
-            Some(ProbeMethod::Connect | ProbeMethod::Disabled) | None => None,
-        };
         match self {
             ProbeLimit::Address => Some((Destination::Address(probe.address), MAX_PROBES_PER_HOST)),
             ProbeLimit::Network => Some((Destination::Network(network_of(probe.address)), MAX_PROBES_PER_NETWORK)),
-            ProbeLimit::HostName => Some((Destination::HostName(host()?.clone()), MAX_PROBES_PER_HOST)),
-            ProbeLimit::Domain => Some((Destination::Domain(domain(host()?).into()), MAX_PROBES_PER_NETWORK)),
+            ProbeLimit::HostName => Some((Destination::HostName(host_name(probe)?.clone()), MAX_PROBES_PER_HOST)),
+            ProbeLimit::Domain => Some((Destination::Domain(domain(host_name(probe)?).into()), MAX_PROBES_PER_NETWORK)),
             ProbeLimit::Total => Some((Destination::All, MAX_PROBES_PER_SECOND)),
             ProbeLimit::Running => None,
         }
@@ -98,6 +94,14 @@ enum Destination {
     Network(IpNet),
     HostName(Arc<str>),
     Domain(Arc<str>),
+}
+
+/// Returns the host name in the request of a probe, if it has one.
+fn host_name(probe: &Probe) -> Option<&Arc<str>> {
+    match &probe.spec.as_ref()?.method {
+        ProbeMethod::Request(ProbeRequest { host, .. }) => host.as_ref(),
+        ProbeMethod::Connect | ProbeMethod::Disabled => None,
+    }
 }
 
 /// Returns the last two labels of a host name, such as `example.com`. Names below this domain may share their servers.
@@ -147,22 +151,17 @@ impl ProbeLimits {
         passed: &mut usize,
         now: Instant,
     ) -> Result<Requester, Delay> {
-        for (n, limit) in ProbeLimit::ALL.into_iter().enumerate().skip(*passed) {
+        for (position, limit) in ProbeLimit::ALL.into_iter().enumerate().skip(*passed) {
             let Some((destination, rate)) = limit.rate(probe) else { continue };
             let until = self.rates.reserve(destination, rate, requesters, probe.spec.is_none(), now);
-            *passed = n + 1;
+            *passed = position + 1;
             if until > now {
                 return Err(Delay { limit, until });
             }
         }
+
         let network = network_of(probe.address);
-        let in_network = self.running_by_network.get(&network);
-        let has_room = |requester: &&Requester| {
-            self.running.has_room(requester, self.max_running)
-                && in_network.is_none_or(|running| running.has_room(requester, MAX_RUNNING_PER_NETWORK))
-                && (!probe.sends_request() || self.running_requests.has_room(requester, MAX_RUNNING_REQUESTS))
-        };
-        let Some(requester) = requesters.iter().find(has_room) else {
+        let Some(requester) = requesters.iter().find(|requester| self.has_room(requester, probe, &network)) else {
             return Err(Delay { limit: ProbeLimit::Running, until: now + RETRY_DELAY });
         };
         self.running.add(requester);
@@ -172,6 +171,14 @@ impl ProbeLimits {
         }
         *passed = 0;
         Ok(requester.clone())
+    }
+
+    /// Reports whether the limits on running probes allow `requester` to start `probe`, whose address is in `network`.
+    fn has_room(&self, requester: &Requester, probe: &Probe, network: &IpNet) -> bool {
+        let in_network = self.running_by_network.get(network);
+        self.running.has_room(requester, self.max_running)
+            && in_network.is_none_or(|running| running.has_room(requester, MAX_RUNNING_PER_NETWORK))
+            && (!probe.sends_request() || self.running_requests.has_room(requester, MAX_RUNNING_REQUESTS))
     }
 
     /// Ends a probe that [`start`](ProbeLimits::start) has counted for `requester`.
@@ -201,8 +208,9 @@ impl RunningProbes {
     /// Reports whether the cluster `requester` may start another probe, if at most `limit` probes may run in total. It may
     /// while it runs fewer probes than there are free places. One cluster thus gets at most half of `limit`.
     fn has_room(&self, requester: &Requester, limit: usize) -> bool {
-        let own = self.clusters.iter().find(|(name, _)| name == requester).map_or(0, |(_, count)| *count);
-        own < limit.saturating_sub(self.total)
+        let running = self.clusters.iter().find(|(name, _)| name == requester).map_or(0, |(_, count)| *count);
+        let free_places = limit.saturating_sub(self.total);
+        running < free_places
     }
 
     fn add(&mut self, requester: &Requester) {
@@ -253,24 +261,34 @@ impl ProbeRateLimiter {
             self.destinations.retain(|_, queues| queues.iter().any(|(_, end)| *end > now));
             self.cleanup_size = 2 * self.destinations.len();
         }
+
         let queues = self.destinations.entry(destination).or_default();
         queues.retain(|(_, end)| *end > now);
-        let find =
-            |requester: &Requester| queues.iter().position(|((name, kind), _)| name == requester && *kind == is_shared);
-        let end = |requester| find(requester).map_or(now, |position| queues[position].1);
         // If several clusters ask for the probe, it uses the shortest queue.
-        let Some((end, requester)) = requesters.iter().map(|requester| (end(requester), requester)).min() else {
-            return now;
-        };
-        let position = find(requester).unwrap_or_else(|| {
-            queues.push(((requester.clone(), is_shared), now));
-            queues.len() - 1
+        let ends = requesters.iter().map(|requester| {
+            let end = find_queue(queues, requester, is_shared).map_or(now, |position| queues[position].1);
+            (end, requester)
         });
+        let Some((end, requester)) = ends.min() else { return now };
+        let position = match find_queue(queues, requester, is_shared) {
+            Some(position) => position,
+            None => {
+                queues.push(((requester.clone(), is_shared), now));
+                queues.len() - 1
+            }
+        };
+
+        // The queues share the rate equally.
         let gap = Duration::from_secs(1) * queues.len() as u32 / rate;
-        // Only the rate of all probes is higher than that of a cluster.
+        // The limit for one cluster matters only for `Destination::All`, because all other rates are lower.
         queues[position].1 = end + gap.max(Duration::from_secs(1) / MAX_PROBES_PER_CLUSTER);
         end.checked_sub(BURST).map_or(now, |start| start.max(now))
     }
+}
+
+/// Returns the position of a cluster's queue for one kind of probe.
+fn find_queue(queues: &[(QueueKey, Instant)], requester: &Requester, is_shared: bool) -> Option<usize> {
+    queues.iter().position(|((name, is_shared_queue), _)| name == requester && *is_shared_queue == is_shared)
 }
 
 #[cfg(test)]
