@@ -49,44 +49,59 @@ impl HistoryEntries {
     pub fn add(&mut self, entries: impl IntoIterator<Item = HistoryEntry>) {
         let mut known: HashSet<(u32, u64)> = self.0.iter().map(|entry| (entry.process, entry.number)).collect();
         for new in entries {
-            if known.insert((new.process, new.number)) && !self.is_reported_by_others(&new) {
-                self.0.insert(self.0.partition_point(|entry| entry.event.time <= new.event.time), new);
+            let is_first_copy = known.insert((new.process, new.number));
+            if is_first_copy && !self.is_reported_by_others(&new) {
+                self.0.insert(self.position_after(new.event.time), new);
             }
         }
+        self.remove_excess();
+    }
+
+    /// Returns the position of the first entry that is later than `time`.
+    fn position_after(&self, time: Timestamp) -> usize {
+        self.0.partition_point(|entry| entry.event.time <= time)
+    }
+
+    /// Keeps the newest entries that fit into [`MAX_BYTES`].
+    fn remove_excess(&mut self) {
         let mut bytes = 0;
-        let last_excess = self.0.iter().rposition(|entry| {
-            bytes += entry.size();
-            bytes > MAX_BYTES
-        });
-        self.0.drain(..last_excess.map_or(0, |last| last + 1));
+        for position in (0..self.0.len()).rev() {
+            bytes += self.0[position].size();
+            if bytes > MAX_BYTES {
+                self.0.drain(..=position);
+                return;
+            }
+        }
     }
 
     /// Reports whether other processes have reported the change for all names of `new`, possibly in other groups.
     fn is_reported_by_others(&self, new: &HistoryEntry) -> bool {
         let event = &new.event;
-        let reports = self.reports_of_cause(&new.event);
-        let others = || reports.iter().filter(|entry| entry.process != new.process).map(|entry| &entry.event);
-        let is_listed = |name| others().any(|other| other.examples.contains(name));
-        if event.lists_all_names() && event.examples.iter().all(is_listed) {
-            return others().next().is_some();
+        let (by_same_process, by_others): (Vec<&HistoryEntry>, Vec<&HistoryEntry>) =
+            self.reports_of_cause(event).into_iter().partition(|entry| entry.process == new.process);
+
+        let are_all_listed = event.lists_all_names()
+            && event.examples.iter().all(|name| by_others.iter().any(|entry| entry.event.examples.contains(name)));
+        if are_all_listed {
+            return !by_others.is_empty();
         }
-        // Of a large event, only the number of names is known.
-        let own = reports.iter().filter(|entry| entry.process == new.process).map(|entry| entry.event.names);
-        let large = others().filter(|other| !other.lists_all_names()).map(|other| other.names);
-        own.fold(event.names, usize::saturating_add) <= large.fold(0, usize::saturating_add)
+
+        // Of a large event, only the number of names is known. The large events of the others must have at least as many
+        // names as all events of this process, including the new one.
+        let names_of_process =
+            by_same_process.iter().map(|entry| entry.event.names).fold(event.names, usize::saturating_add);
+        let large_events = by_others.iter().filter(|entry| !entry.event.lists_all_names());
+        let names_of_others = large_events.map(|entry| entry.event.names).fold(0, usize::saturating_add);
+        names_of_process <= names_of_others
     }
 
     /// Returns the entries with the cause of `event` that are near to it. An opposite change ends the search, because a
     /// failure after a recovery is a new one.
     fn reports_of_cause(&self, event: &TrafficEvent) -> Vec<&HistoryEntry> {
-        let is_near = |entry: &&HistoryEntry| {
-            entry.event.time.duration_since(event.time).abs() <= MAX_REPORT_DISTANCE && !reverses(&entry.event, event)
-        };
-        let has_cause = |HistoryEntry { event: other, .. }: &&HistoryEntry| {
-            other.cluster == event.cluster && other.is_recovery == event.is_recovery && other.cause == event.cause
-        };
-        let (earlier, later) = self.0.split_at(self.0.partition_point(|entry| entry.event.time <= event.time));
-        earlier.iter().rev().take_while(is_near).chain(later.iter().take_while(is_near)).filter(has_cause).collect()
+        let (earlier, later) = self.0.split_at(self.position_after(event.time));
+        let earlier = earlier.iter().rev().take_while(|entry| may_be_same_change(&entry.event, event));
+        let later = later.iter().take_while(|entry| may_be_same_change(&entry.event, event));
+        earlier.chain(later).filter(|entry| has_same_cause(&entry.event, event)).collect()
     }
 }
 
@@ -105,9 +120,20 @@ impl HistoryEntry {
     }
 }
 
+/// Reports whether two events are near in time, and neither may undo the other.
+fn may_be_same_change(a: &TrafficEvent, b: &TrafficEvent) -> bool {
+    a.time.duration_since(b.time).abs() <= MAX_REPORT_DISTANCE && !reverses(a, b)
+}
+
+fn has_same_cause(a: &TrafficEvent, b: &TrafficEvent) -> bool {
+    a.cluster == b.cluster && a.is_recovery == b.is_recovery && a.cause == b.cause
+}
+
 /// Reports whether one event may undo the other.
 fn reverses(a: &TrafficEvent, b: &TrafficEvent) -> bool {
-    let may_share_names =
-        || !a.lists_all_names() || !b.lists_all_names() || a.examples.iter().any(|name| b.examples.contains(name));
-    a.cluster == b.cluster && a.is_recovery != b.is_recovery && may_share_names()
+    if a.cluster != b.cluster || a.is_recovery == b.is_recovery {
+        return false;
+    }
+    // An event that lists only examples may have any name.
+    !a.lists_all_names() || !b.lists_all_names() || a.examples.iter().any(|name| b.examples.contains(name))
 }

@@ -36,15 +36,24 @@ pub struct KubeEventWriter {
 impl KubeEventWriter {
     /// Writes the Events of this process's new entries up to the number `last`. A failed one is not repeated.
     pub async fn write(&mut self, history: &History, last: u64, api: &ApiClient, own_namespace: &str) {
-        let numbers = std::mem::replace(&mut self.handled, last) + 1..=last;
-        let is_new = |entry: &&HistoryEntry| entry.process == history.process && numbers.contains(&entry.number);
-        let new = Vec::from_iter(history.lock().entries.since(Timestamp::MIN).iter().filter(is_new).cloned());
+        let numbers = self.handled + 1..=last;
+        self.handled = last;
+        let new: Vec<HistoryEntry> = history
+            .lock()
+            .entries
+            .since(Timestamp::MIN)
+            .iter()
+            .filter(|entry| entry.process == history.process && numbers.contains(&entry.number))
+            .cloned()
+            .collect();
+
         for entry in new {
             if !self.admit(Instant::now()) {
                 history.lock().omitted_kube_events += 1;
             } else if let Err(error) = create(api, &entry, own_namespace).await {
                 history.lock().omitted_kube_events += 1;
-                if !std::mem::replace(&mut self.has_logged_error, true) {
+                if !self.has_logged_error {
+                    self.has_logged_error = true;
                     let error = error.to_string();
                     info!(error, "cannot write Kubernetes Events, which need the optional ClusterRole signpost-events");
                 }
@@ -56,7 +65,9 @@ impl KubeEventWriter {
     fn admit(&mut self, now: Instant) -> bool {
         self.attempts.retain(|at| now - *at < RATE_PERIOD);
         let is_admitted = self.attempts.len() < MAX_EVENTS;
-        self.attempts.extend(is_admitted.then_some(now));
+        if is_admitted {
+            self.attempts.push(now);
+        }
         is_admitted
     }
 }

@@ -17,20 +17,23 @@ const LABEL: &str = "signpost.dev/history";
 /// Number of immediate attempts while other instances write at the same time.
 const ATTEMPTS: usize = 5;
 
-/// Gives the history and the file `name` the events of both. Blocks.
+/// Merges the history and the file `name`, so that each has the events of both. Blocks.
 pub fn sync_file(history: &History, directory: &Path, name: &str) -> io::Result<()> {
     let path = directory.join(name);
     let mut stored = Vec::new();
     match atomic::open(&path) {
+        Ok(file) => {
+            file.take(4 * MAX_BYTES as u64).read_to_end(&mut stored)?;
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        file => _ = file?.take(4 * MAX_BYTES as u64).read_to_end(&mut stored)?,
+        Err(error) => return Err(error),
     }
     let Some(text) = history.merge(&String::from_utf8_lossy(&stored)) else { return Ok(()) };
     atomic::create_private_directory(directory)?;
     atomic::replace(&path, atomic::PRIVATE, text.as_bytes())
 }
 
-/// Gives the history and the ConfigMap the events of both.
+/// Merges the history and the ConfigMap, so that each has the events of both.
 pub async fn sync_config_map(history: &History, api: &ApiClient, namespace: &str) -> Result<(), ApiError> {
     for _ in 1..ATTEMPTS {
         match try_sync_config_map(history, api, namespace).await {

@@ -45,13 +45,25 @@ pub struct HistoryWriter {
 
 impl HistoryWriter {
     pub fn new(history: Arc<History>, config: SharedConfig, source: StatusLookup) -> HistoryWriter {
-        let (file_lock, kube_events) = Default::default();
-        HistoryWriter { history, config, source, client: None, file_lock, kube_events, stored: 0, has_warned: false }
+        HistoryWriter {
+            history,
+            config,
+            source,
+            client: None,
+            file_lock: Arc::default(),
+            kube_events: KubeEventWriter::default(),
+            stored: 0,
+            has_warned: false,
+        }
     }
 
     pub async fn run(mut self, stop: CancellationToken) {
         stop.run_until_cancelled(self.follow()).await;
-        if self.history.lock().count > self.stored && timeout(LAST_WRITE_TIMEOUT, self.sync()).await.is_err() {
+        let has_unstored_events = self.history.lock().count > self.stored;
+        if !has_unstored_events {
+            return;
+        }
+        if timeout(LAST_WRITE_TIMEOUT, self.sync()).await.is_err() {
             warn!("history not stored in time, its last events may be lost");
         }
     }
@@ -61,7 +73,9 @@ impl HistoryWriter {
         loop {
             let is_stored = self.sync().await;
             sleep(MIN_INTERVAL).await;
-            let _ = timeout(if is_stored { MAX_INTERVAL } else { backoff }, self.history.recorded.notified()).await;
+            // A new event ends the wait early.
+            let longest_wait = if is_stored { MAX_INTERVAL } else { backoff };
+            let _ = timeout(longest_wait, self.history.recorded.notified()).await;
             backoff = if is_stored { Duration::ZERO } else { (backoff * 2).clamp(MIN_INTERVAL, MAX_INTERVAL) };
         }
     }
@@ -70,17 +84,21 @@ impl HistoryWriter {
     async fn sync(&mut self) -> bool {
         let config = self.config.load().config.clone();
         let count = self.history.lock().count;
-        let of_file = self.sync_state_directory(&config).await;
-        let problem = self.sync_own_cluster(&config, count).await.and(of_file).err();
+        let file_result = self.sync_state_directory(&config).await;
+        let cluster_result = self.sync_own_cluster(&config, count).await;
+        let problem = cluster_result.and(file_result).err();
         self.history.lock().problem.clone_from(&problem);
+
         let Some(error) = problem else {
             self.stored = count;
-            if std::mem::take(&mut self.has_warned) {
+            if self.has_warned {
+                self.has_warned = false;
                 info!("history is stored again");
             }
             return true;
         };
-        if count > self.stored && !std::mem::replace(&mut self.has_warned, true) {
+        if count > self.stored && !self.has_warned {
+            self.has_warned = true;
             warn!(error, "cannot store the history, retrying");
         }
         false
@@ -91,27 +109,33 @@ impl HistoryWriter {
         let name = HISTORY_FILES[usize::from(config.is_publishing)];
         let history = self.history.clone();
         let lock = self.file_lock.clone();
-        let sync = move || {
+        let task = spawn_blocking(move || {
             let _guard = lock.blocking_lock();
             sync_file(&history, &directory, name)
                 .map_err(|error| format!("{}: {error}", directory.join(name).display()))
-        };
-        spawn_blocking(sync).await.map_err(|panic| panic.to_string())?
+        });
+        task.await.map_err(|panic| panic.to_string())?
     }
 
     /// Syncs the ConfigMap, and writes the Kubernetes Events for the first `count` events of this process.
     async fn sync_own_cluster(&mut self, config: &Arc<Config>, count: u64) -> Result<(), String> {
         // The account of `signpost publish` has no access to ConfigMaps.
-        let own = config.own_cluster.filter(|_| !config.is_publishing).map(|id| config.cluster(id));
-        let Some(cluster) = own.filter(|cluster| cluster.source.is_api_server()) else { return Ok(()) };
+        if config.is_publishing {
+            return Ok(());
+        }
+        let own_cluster = config.own_cluster.map(|id| config.cluster(id));
+        let Some(cluster) = own_cluster.filter(|cluster| cluster.source.is_api_server()) else { return Ok(()) };
         let namespace = config.namespace.as_str();
-        let failed = |error| describe_failure(cluster, namespace, &error);
         let status = (self.source)(&cluster.name).ok_or("the configuration is being reloaded")?;
-        if !self.client.as_ref().is_some_and(|(used, _)| Arc::ptr_eq(used, config)) {
-            let api = access::open(cluster.name.as_str(), &cluster.source, Timing::default()).await.map_err(failed)?;
+
+        let has_current_client = self.client.as_ref().is_some_and(|(used, _)| Arc::ptr_eq(used, config));
+        if !has_current_client {
+            let api = access::open(cluster.name.as_str(), &cluster.source, Timing::default()).await;
+            let api = api.map_err(|error| describe_failure(cluster, namespace, &error))?;
             self.client = Some((config.clone(), api));
         }
         let (_, api) = self.client.as_ref().expect("the client was just created");
+
         let generation = api.generation();
         let result = match access::verify_identity(api, &status).await {
             Ok(()) => sync_config_map(&self.history, api, namespace).await,
@@ -122,7 +146,7 @@ impl HistoryWriter {
             Ok(()) => self.kube_events.write(&self.history, count, api, namespace).await,
             Err(error) => api.renew(generation, error).await,
         }
-        result.map_err(failed)
+        result.map_err(|error| describe_failure(cluster, namespace, &error))
     }
 }
 
