@@ -67,12 +67,16 @@ impl LogQueue {
             let waited = self.added.wait_while(self.lock(), |state| state.lines.is_empty());
             let line = waited.unwrap_or_else(PoisonError::into_inner).lines.pop_front().unwrap_or_default();
             let is_written = output.write_all(&line).is_ok();
+
             let mut state = self.lock();
             state.bytes -= line.len();
-            state.dropped += u64::from(!is_written);
+            if !is_written {
+                state.dropped += 1;
+            }
             let is_empty = state.bytes == 0;
             let dropped = state.dropped;
             drop(state);
+
             if is_empty {
                 self.emptied.notify_all();
             }

@@ -148,6 +148,18 @@ struct UdpTotals {
     ended: TransportCounters,
 }
 
+impl UdpTotals {
+    /// Returns the sums of all workers, running or ended.
+    fn sum(&self) -> TransportCounters {
+        let sum = TransportCounters::default();
+        sum.add(&self.ended);
+        for worker in &self.workers {
+            sum.add(worker);
+        }
+        sum
+    }
+}
+
 /// Increments a counter that has only one writer, without an atomic read-modify-write.
 fn increment_unshared(counter: &AtomicU64) {
     counter.store(counter.load(Relaxed).wrapping_add(1), Relaxed);
@@ -296,9 +308,14 @@ impl Metrics {
     /// has exceeded the limit since the last call, if any.
     pub fn limited_responses(&self) -> (u64, Option<u64>) {
         let totals = lock(&self.udp);
-        let all = || totals.workers.iter().map(|worker| &**worker).chain([&totals.ended]);
-        let count = all().flat_map(|counters| counters.limited.counts()).map(|(_, count)| count).sum();
-        (count, all().map(|counters| counters.limited_network.swap(0, Relaxed)).max().filter(|number| *number != 0))
+        let mut total = 0;
+        // The ID 0 stands for no network.
+        let mut network = 0;
+        for counters in totals.workers.iter().map(Arc::as_ref).chain([&totals.ended]) {
+            total += counters.limited.counts().map(|(_, count)| count).sum::<u64>();
+            network = network.max(counters.limited_network.swap(0, Relaxed));
+        }
+        (total, (network != 0).then_some(network))
     }
 
     /// Adds the XDP metrics of a network interface to all scrapes, until the caller drops `metrics`.
@@ -316,16 +333,16 @@ impl Metrics {
     /// lifetime of the process.
     pub fn zone_label(&self, name: &str) -> u8 {
         let mut zones = lock(&self.zones);
-        let found = zones.iter().position(|zone| zone == name);
-        let index = found.unwrap_or_else(|| {
-            if zones.len() + 2 < MAX_ZONE_LABELS {
+        let position = match zones.iter().position(|zone| zone == name) {
+            Some(position) => position,
+            // Two labels are reserved: for answers outside all zones, and for the zones that find no free label.
+            None if zones.len() + 2 < MAX_ZONE_LABELS => {
                 zones.push(name.to_owned());
                 zones.len() - 1
-            } else {
-                MAX_ZONE_LABELS - 2
             }
-        });
-        index as u8 + 1
+            None => return MAX_ZONE_LABELS as u8 - 1,
+        };
+        position as u8 + 1
     }
 
     pub fn set_location(&self, location: LocationSample) {
@@ -349,24 +366,27 @@ impl Metrics {
     /// Returns all metrics in the text format of Prometheus, version 0.0.4. This blocks the thread.
     pub fn text(&self) -> MetricsText {
         let mut scrape = self.clusters.get().map(|clusters| (clusters.scrape)()).unwrap_or_default();
-        let udp = TransportCounters::default();
-        {
-            let totals = lock(&self.udp);
-            udp.add(&totals.ended);
-            totals.workers.iter().for_each(|worker| udp.add(worker));
+        let udp = lock(&self.udp).sum();
+        let transports: Vec<_> = self.tcp.in_use().chain([(Transport::Udp.label(), &udp)]).collect();
+        for (transport, counters) in &transports {
+            self.write_answers(transport, counters, &mut scrape);
         }
-        let transports = self.tcp.in_use().chain([(Transport::Udp.label(), &udp)]);
-        let transports: Vec<_> = transports.map(|(label, counters)| ([("transport", label)], counters)).collect();
-        transports.iter().for_each(|([(_, label)], counters)| self.write_answers(label, counters, &mut scrape));
         self.write_transports(&udp, &mut scrape);
-        lock(&self.xdp).iter().filter_map(Weak::upgrade).for_each(|interface| interface.write(&mut scrape));
-        lock(&self.sources).iter().for_each(|source| source(&mut scrape));
+        for interface in lock(&self.xdp).iter().filter_map(Weak::upgrade) {
+            interface.write(&mut scrape);
+        }
+        for source in lock(&self.sources).iter() {
+            source(&mut scrape);
+        }
+
         let help = "Changed DNSSEC key files that were applied, and reads of invalid ones.";
         self.key_reloads.write(&mut scrape, "signpost_dnssec_key_reloads_total", "result", help);
         self.answer_samples.write_metrics(&mut scrape);
         self.write_location(&mut scrape);
         self.write_process(&mut scrape);
-        for (labels, counters) in &transports {
+
+        for (transport, counters) in transports {
+            let labels = &[("transport", transport)];
             let help = "Time from receiving a query to sending its answer. Over UDP, one batch in 64 is measured.";
             scrape.histogram("signpost_answer_duration_seconds", help, labels, counters.durations.distribution());
         }
@@ -387,6 +407,7 @@ impl Metrics {
                     index if index == MAX_ZONE_LABELS - 1 => OTHER_ZONES_LABEL,
                     index => zones.get(index - 1).map_or(OTHER_ZONES_LABEL, String::as_str),
                 };
+                // A label that no zone has yet appears only if it has counts.
                 let is_used = zone_index <= zones.len();
                 for (rcode, count) in counts.counts() {
                     if is_used || count > 0 {
@@ -396,11 +417,12 @@ impl Metrics {
                 }
             }
             let labels = &[("transport", transport), ("view", view)];
-            let count = |counts: &Counters<ViewClass>| counts.counter(class).load(Relaxed);
             let help = "Truncated answers (TC=1).";
-            scrape.counter("signpost_answers_truncated_total", help, labels, count(&counters.truncated));
+            let truncated = counters.truncated.counter(class).load(Relaxed);
+            scrape.counter("signpost_answers_truncated_total", help, labels, truncated);
             let help = "Answers with addresses that are down, because the service has no others.";
-            scrape.counter("signpost_answers_failed_open_total", help, labels, count(&counters.failed_open));
+            let failed_open = counters.failed_open.counter(class).load(Relaxed);
+            scrape.counter("signpost_answers_failed_open_total", help, labels, failed_open);
         }
         let name = "signpost_queries_dropped_total";
         let help = "Queries and other datagrams dropped without an answer.";

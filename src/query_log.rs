@@ -11,7 +11,9 @@ use std::time::Duration;
 use std::{io, thread};
 
 use crossbeam_queue::ArrayQueue;
-use hickory_proto::op::Message;
+use hickory_proto::op::{Header, Message, Query};
+use hickory_proto::rr::RecordType;
+use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use signpost_core::answer::AnswerOutcome;
 use signpost_core::random::Random;
 use signpost_core::settings::QueryLogConfig;
@@ -110,7 +112,8 @@ impl QueryLog {
         loop {
             let is_last = stop.recv_timeout(WRITE_INTERVAL) != Err(RecvTimeoutError::Timeout);
             if interval == intervals_per_second {
-                (interval, written) = (0, 0);
+                interval = 0;
+                written = 0;
             }
             interval += 1;
             written += self.drain(self.per_second.load(Relaxed).saturating_sub(written));
@@ -192,7 +195,7 @@ impl LoggedQuery {
     /// Logs the query with its answer.
     fn write(&self) {
         let octets = &self.octets[..self.length.min(MAX_SAMPLE_OCTETS)];
-        let (name, rtype) = question(octets);
+        let (name, rtype) = question(octets).unwrap_or_default();
         // A longer answer cannot be parsed, so only its question is logged.
         let message = Message::from_vec(octets).ok();
         let answers = message.map(|message| {
@@ -215,23 +218,19 @@ impl LoggedQuery {
     }
 }
 
-/// Returns the name and type of a message's question as text, or empty strings if it has none.
-fn question(message: &[u8]) -> (String, String) {
-    use hickory_proto::op::{Header, Query};
-    use hickory_proto::rr::RecordType;
-    use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
+/// Returns the name and type of a message's question as text, or `None` if it has no question.
+fn question(message: &[u8]) -> Option<(String, String)> {
     let mut decoder = BinDecoder::new(message);
-    let read = Header::read(&mut decoder).and_then(|_| Query::read(&mut decoder));
-    match read {
-        Ok(query) if message.get(4..6) != Some(&[0, 0]) => {
-            let rtype = match query.query_type() {
-                RecordType::Unknown(number) => signpost_core::dns::zonefile::type_name(number),
-                known => known.to_string(),
-            };
-            (query.name().to_string(), rtype)
-        }
-        _ => Default::default(),
+    let header = Header::read(&mut decoder).ok()?;
+    if header.counts.queries == 0 {
+        return None;
     }
+    let query = Query::read(&mut decoder).ok()?;
+    let rtype = match query.query_type() {
+        RecordType::Unknown(number) => signpost_core::dns::zonefile::type_name(number),
+        known => known.to_string(),
+    };
+    Some((query.name().to_string(), rtype))
 }
 
 #[cfg(test)]
@@ -302,7 +301,7 @@ mod tests {
     fn every_query_type_has_its_own_name() {
         for (number, name) in [(1_u16, "A"), (255, "ANY"), (256, "URI"), (65_300, "TYPE65300")] {
             let query = [&[0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0][..], &number.to_be_bytes(), &[0, 1]].concat();
-            assert_eq!(question(&query).1, name);
+            assert_eq!(question(&query).unwrap().1, name);
         }
     }
 }

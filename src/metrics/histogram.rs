@@ -21,7 +21,8 @@ fn bucket_index(duration: Duration) -> usize {
     let nanoseconds = duration.as_nanos().min(u128::from(u64::MAX)) as u64;
     let microseconds = nanoseconds.div_ceil(1_000).max(1);
     // 1 → 0, 2 → 1, 3 and 4 → 2, 5 to 8 → 3.
-    ((microseconds - 1).checked_ilog2().map_or(0, |log| log + 1) as usize).min(BUCKET_COUNT - 1)
+    let index = (microseconds - 1).checked_ilog2().map_or(0, |log| log + 1);
+    (index as usize).min(BUCKET_COUNT - 1)
 }
 
 impl Histogram {

@@ -114,7 +114,9 @@ impl<L: LabelSet> Counters<L> {
 
     /// Adds all counters to a scrape as the metric `name`, in which their label is called `label`.
     pub fn write(&self, scrape: &mut Scrape, name: &'static str, label: &'static str, help: &'static str) {
-        self.counts().for_each(|(value, count)| scrape.counter(name, help, &[(label, value)], count));
+        for (value, count) in self.counts() {
+            scrape.counter(name, help, &[(label, value)], count);
+        }
     }
 
     /// Adds the counts of `other` to these counters.

@@ -116,7 +116,10 @@ impl AnswerSampler {
     #[inline(never)]
     fn start_second(&mut self, second: u64) {
         let expected = if second == self.second + 1 { self.answers } else { 0 };
-        (self.second, self.samples, self.answers, self.block_rest) = (second, 0, 0, 0);
+        self.second = second;
+        self.samples = 0;
+        self.answers = 0;
+        self.block_rest = 0;
         self.start_block((expected / SAMPLES_PER_SECOND).max(1));
     }
 
@@ -124,7 +127,8 @@ impl AnswerSampler {
     #[inline(never)]
     fn take_sample(&mut self) -> u32 {
         let weight = self.block_size;
-        (self.samples, self.answers) = (self.samples + 1, self.answers.saturating_add(weight));
+        self.samples += 1;
+        self.answers = self.answers.saturating_add(weight);
         // A sudden flood must not fill the queue.
         let is_too_dense = self.samples.is_multiple_of(2 * SAMPLES_PER_SECOND);
         self.start_block(if is_too_dense { weight.saturating_mul(4) } else { weight });
@@ -134,7 +138,8 @@ impl AnswerSampler {
     fn start_block(&mut self, size: u32) {
         let position = 1 + self.random.below(size);
         self.countdown = self.block_rest.saturating_add(position);
-        (self.block_size, self.block_rest) = (size, size - position);
+        self.block_size = size;
+        self.block_rest = size - position;
     }
 }
 
