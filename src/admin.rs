@@ -15,7 +15,7 @@ use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, Request, State};
 use axum::http::{StatusCode, header};
-use axum::middleware::{Next, from_fn};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 pub use signpost_admin::{AdminLimits, ServerEnd};
@@ -78,10 +78,12 @@ impl ServerReadiness {
     /// Returns the reasons for not being ready. Empty: ready.
     pub fn reasons(&self) -> Vec<String> {
         let state = self.lock();
-        match state.stopping {
-            true => vec!["stopping".to_owned()],
-            false if state.pauses.is_empty() => state.reasons.clone(),
-            false => state.pauses.clone(),
+        if state.stopping {
+            vec!["stopping".to_owned()]
+        } else if state.pauses.is_empty() {
+            state.reasons.clone()
+        } else {
+            state.pauses.clone()
         }
     }
 
@@ -124,10 +126,6 @@ pub fn start(
 
 fn router(state: AdminState, main: Handle) -> Router {
     let liveness = Liveness::of(&main);
-    let run_on_main = move |request: Request, next: Next| {
-        let main = main.clone();
-        async move { run_on(&main, next.run(request)).await }
-    };
     let config = state.config.clone();
     let metrics = state.metrics.clone();
     let hosts =
@@ -141,18 +139,35 @@ fn router(state: AdminState, main: Handle) -> Router {
         .route("/services", get(show_services))
         .route("/changes", get(show_changes))
         .route("/history", get(show_history))
-        .route_layer(from_fn(run_on_main))
+        .route_layer(from_fn_with_state(main, run_on_main))
         // The following routes respond even if the main runtime is busy.
         .route("/", get(page::show))
         .route("/metrics", get(show_metrics))
         .route("/livez", get(move || async move { liveness.response() }))
         .route("/readyz", get(show_readiness))
-        .route("/outline", get(async |State(state): State<AdminState>| json(&outline(&state.config.load().config))))
-        .route("/reloads", get(async |State(state): State<AdminState>| json(&*state.reloads.status())))
-        .route("/traffic", get(async |State(state): State<AdminState>| json(&RecentTraffic::new(&state.reports))))
+        .route("/outline", get(show_outline))
+        .route("/reloads", get(show_reloads))
+        .route("/traffic", get(show_traffic))
         .fallback(|| async { (StatusCode::NOT_FOUND, NOT_FOUND) })
         .with_state(state);
     hosts.protect(router, move || metrics.admin_refusals.increment(AdminRefusal::Host))
+}
+
+/// Moves the handling of a request from the admin server's thread to the runtime `main`.
+async fn run_on_main(State(main): State<Handle>, request: Request, next: Next) -> Response {
+    run_on(&main, next.run(request)).await
+}
+
+async fn show_outline(State(state): State<AdminState>) -> Response {
+    json(&outline(&state.config.load().config))
+}
+
+async fn show_reloads(State(state): State<AdminState>) -> Response {
+    json(&*state.reloads.status())
+}
+
+async fn show_traffic(State(state): State<AdminState>) -> Response {
+    json(&RecentTraffic::new(&state.reports))
 }
 
 async fn show_metrics(State(state): State<AdminState>) -> Response {
@@ -195,12 +210,16 @@ async fn show_status(State(state): State<AdminState>) -> Response {
     let federation = state.control_plane.status(state.config.load().config.control_plane);
     let (status, federation) = futures::future::join(status, federation).await;
     let mut status = ServerStatus { not_ready: state.readiness.reasons(), federation, ..status.unwrap_or_default() };
-    status.problems.extend(state.rate_limit.problem(Instant::now()));
-    status.problems.extend(state.reloads.problems(&state.config.load().config));
+
+    if let Some(problem) = state.rate_limit.problem(Instant::now()) {
+        status.problems.push(problem);
+    }
     let active = state.config.load();
+    status.problems.extend(state.reloads.problems(&active.config));
     status.problems.extend(crate::config::signing::validation_problems(&active.config, &active.zones));
-    let expiries = state.cluster_secrets.expiries();
-    status.problems.extend(expiries.iter().filter(|end| end.is_near).map(|end| format!("clusterSecrets: {end}")));
+    for expiry in state.cluster_secrets.expiries().iter().filter(|expiry| expiry.is_near) {
+        status.problems.push(format!("clusterSecrets: {expiry}"));
+    }
     report(&state, &status)
 }
 
@@ -229,10 +248,10 @@ async fn show_history(State(state): State<AdminState>, request: Parameters<Histo
 /// Returns a report that was made from the driver's state. Once the driver has ended, the report is empty, and a client would
 /// take it for a server without clusters.
 fn report<T: serde::Serialize>(state: &AdminState, value: &T) -> Response {
-    match state.reports.inspector.has_ended() {
-        true => plain(StatusCode::SERVICE_UNAVAILABLE, "stopping\n".to_owned()),
-        false => json(value),
+    if state.reports.inspector.has_ended() {
+        return plain(StatusCode::SERVICE_UNAVAILABLE, "stopping\n".to_owned());
     }
+    json(value)
 }
 
 fn json<T: serde::Serialize>(value: &T) -> Response {

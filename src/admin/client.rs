@@ -6,10 +6,12 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use signpost_admin::client::{self, ClientError};
 use signpost_core::settings::Config;
+use tokio::runtime::Runtime;
 
 use super::pods::{InstancePod, PodSearch, PortForward};
 use crate::config::config_option;
@@ -19,6 +21,9 @@ use crate::source::access::runtime;
 const MAX_RESPONSE: usize = 1 << 30;
 /// Time limit for the check whether a server listens.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Status and body of a response.
+type AdminResponse = (StatusCode, Vec<u8>);
 
 /// Client for the admin interface of the running server.
 pub struct Server {
@@ -44,7 +49,8 @@ impl Server {
 
     /// Returns a client for the first pod that answers.
     pub fn in_pod(search: PodSearch) -> Result<Server, String> {
-        Ok(Server { pods: Some((RefCell::new(search.connect()?), search)), ..Server::at(None, None) })
+        let forward = RefCell::new(search.connect()?);
+        Ok(Server { pods: Some((forward, search)), ..Server::at(None, None) })
     }
 
     pub fn pod(&self) -> Option<InstancePod> {
@@ -63,31 +69,30 @@ impl Server {
 
     /// Sends a GET request for `path` to the admin interface and returns the body. `parameters` become the URL's query.
     pub fn text(&self, path: &str, parameters: impl Serialize) -> Result<String, String> {
-        let hint = self.alternative.map(|option| format!(", or use {option}")).unwrap_or_default();
-        let disabled = || format!("the configuration disables the admin address: set admin.address{hint}");
         let query = serde_urlencoded::to_string(parameters).map_err(|error| error.to_string())?;
+        let target = format!("{path}?{query}");
         let runtime = runtime()?;
-        let get = |address| runtime.block_on(client::get(address, &format!("{path}?{query}"), MAX_RESPONSE));
-        let (status, body) = if let Some((forward, search)) = &self.pods {
-            let mut forward = forward.borrow_mut();
-            get(forward.address).or_else(|error| {
-                eprintln!("lost {}: {error}", forward.pod);
-                *forward = search.connect()?;
-                get(forward.address).map_err(|error| format!("{}: {error}", forward.pod))
-            })?
-        } else {
-            let address = self.address.ok_or_else(disabled)?;
-            get(address).map_err(|error| match error {
-                ClientError::Unreachable(error) => format!(
-                    "no server answers at the admin address {address} ({error}): start `signpost serve{}`{hint}; for pods, \
-                     use --context",
-                    self.config_option
-                ),
-                ClientError::NotHttp(_) | ClientError::Incomplete(_) => format!("admin address {address}: {error}"),
-            })?
+        let (status, body) = match &self.pods {
+            Some((forward, search)) => get_from_pod(&runtime, &mut forward.borrow_mut(), search, &target)?,
+            None => self.get_from_address(&runtime, &target)?,
         };
         let body = String::from_utf8(body).map_err(invalid_response)?;
         if status.is_success() { Ok(body) } else { Err(body.trim().to_owned()) }
+    }
+
+    fn get_from_address(&self, runtime: &Runtime, target: &str) -> Result<AdminResponse, String> {
+        let hint = self.alternative.map(|option| format!(", or use {option}")).unwrap_or_default();
+        let Some(address) = self.address else {
+            return Err(format!("the configuration disables the admin address: set admin.address{hint}"));
+        };
+        runtime.block_on(client::get(address, target, MAX_RESPONSE)).map_err(|error| match error {
+            ClientError::Unreachable(error) => format!(
+                "no server answers at the admin address {address} ({error}): start `signpost serve{}`{hint}; for pods, \
+                 use --context",
+                self.config_option
+            ),
+            ClientError::NotHttp(_) | ClientError::Incomplete(_) => format!("admin address {address}: {error}"),
+        })
     }
 
     /// Sends a GET request for `path` to the admin interface and parses the JSON response.
@@ -104,6 +109,22 @@ impl fmt::Display for Server {
             (None, None) => f.write_str("the server"),
         }
     }
+}
+
+/// Sends a request through `forward`. After a failure, replaces `forward` by the result of `search`, and tries once more.
+fn get_from_pod(
+    runtime: &Runtime,
+    forward: &mut PortForward,
+    search: &PodSearch,
+    target: &str,
+) -> Result<AdminResponse, String> {
+    match runtime.block_on(client::get(forward.address, target, MAX_RESPONSE)) {
+        Ok(response) => return Ok(response),
+        Err(error) => eprintln!("lost {}: {error}", forward.pod),
+    }
+    *forward = search.connect()?;
+    let response = runtime.block_on(client::get(forward.address, target, MAX_RESPONSE));
+    response.map_err(|error| format!("{}: {error}", forward.pod))
 }
 
 fn invalid_response(error: impl std::error::Error) -> String {

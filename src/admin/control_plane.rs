@@ -36,9 +36,9 @@ impl ControlPlaneClient {
 
     async fn latest_or_new(&self, address: SocketAddr) -> ControlPlaneStatus {
         let mut latest = self.latest.lock().await;
-        if let Some((at, of, status)) = &*latest
-            && *of == address
-            && at.elapsed() < REUSE_TIME
+        if let Some((fetched_at, fetched_from, status)) = &*latest
+            && *fetched_from == address
+            && fetched_at.elapsed() < REUSE_TIME
         {
             return status.clone();
         }

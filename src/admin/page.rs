@@ -23,14 +23,17 @@ static DOCUMENT: LazyLock<String> = LazyLock::new(|| [FRAME[0], STYLE, FRAME[1],
 /// Content-Security-Policy header that allows the page's inline script and style by their hashes. It is a second line of
 /// defence: the page inserts all data as text, so markup from a cluster is not interpreted.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
-    let hash = |text: &str| STANDARD.encode(digest(&SHA256, text.as_bytes()));
     format!(
         "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; connect-src 'self'; img-src data:; base-uri 'none'; form-action \
          'none'; frame-ancestors 'none'",
-        hash(SCRIPT),
-        hash(STYLE)
+        sha256_base64(SCRIPT),
+        sha256_base64(STYLE)
     )
 });
+
+fn sha256_base64(text: &str) -> String {
+    STANDARD.encode(digest(&SHA256, text.as_bytes()))
+}
 
 pub async fn show() -> Response {
     let headers = [

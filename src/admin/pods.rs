@@ -49,6 +49,8 @@ pub struct InstancePod {
     context: UserContext,
     namespace: Label,
     name: String,
+    /// Position of the pod's component in [`COMPONENTS`].
+    component: usize,
     is_ready: bool,
 }
 
@@ -67,19 +69,33 @@ impl PodSearch {
                 "the kubeconfig cannot be read, or has no current context: use --kubeconfig or --context".to_owned()
             );
         }
-        let try_pod = |pod: &InstancePod| pod.connect().map_err(|error| eprintln!("skipping {pod}: {error}")).ok();
-        // Pods that are not ready come after all clusters, because their nodes may be dead.
-        let mut unready = Vec::new();
-        let ready = self.contexts.iter().find_map(|context| {
-            let pods = self.list(context).map_err(|error| eprintln!("skipping the context {}: {error}", context.name));
-            let (ready, others): (Vec<_>, Vec<_>) = pods.ok()?.into_iter().partition(|pod| pod.is_ready);
-            unready.extend(others);
-            ready.iter().find_map(try_pod)
-        });
-        let forward = ready.or_else(|| unready.iter().find_map(try_pod));
-        let forward = forward.ok_or("no pod of Signpost answers: select a cluster with --context and --namespace")?;
+        let forward = self
+            .first_answering()
+            .ok_or("no pod of Signpost answers: select a cluster with --context and --namespace")?;
         eprintln!("using {}", forward.pod);
         Ok(forward)
+    }
+
+    fn first_answering(&self) -> Option<PortForward> {
+        // Pods that are not ready come after all clusters, because their nodes may be dead.
+        let mut unready = Vec::new();
+        for context in &self.contexts {
+            let pods = match self.list(context) {
+                Ok(pods) => pods,
+                Err(error) => {
+                    eprintln!("skipping the context {}: {error}", context.name);
+                    continue;
+                }
+            };
+            for pod in pods {
+                if !pod.is_ready {
+                    unready.push(pod);
+                } else if let Some(forward) = pod.connect_or_report() {
+                    return Some(forward);
+                }
+            }
+        }
+        unready.iter().find_map(InstancePod::connect_or_report)
     }
 
     /// Returns the running pods in a cluster, the best one first.
@@ -90,26 +106,15 @@ impl PodSearch {
         let output = context.kubectl(&["get", "--request-timeout=10s", "--raw", &path]).output().map_err(cannot_run)?;
         let list: Value = serde_json::from_slice(&output.stdout)
             .map_err(|_| "kubectl cannot list the pods; it needs the API server and the role signpost-operator")?;
-        let ranked = |pod: &Value| {
-            let metadata = &pod["metadata"];
-            let status = &pod["status"];
-            let component = &metadata["labels"]["app.kubernetes.io/component"];
-            let rank =
-                COMPONENTS.iter().position(|known| component == known).filter(|_| status["phase"] == "Running")?;
-            let is_ready = metadata["deletionTimestamp"].is_null()
-                && items(&status["conditions"]).any(|one| one["type"] == "Ready" && one["status"] == "True");
-            let context = context.clone();
-            let namespace = namespace.clone();
-            let name = metadata["name"].as_str()?.to_owned();
-            let rank = (!is_ready, rank);
-            Some((rank, InstancePod { context, namespace, name, is_ready }))
-        };
-        let mut pods = Vec::from_iter(items(&list["items"]).filter_map(ranked));
+
+        let mut pods =
+            Vec::from_iter(items(&list["items"]).filter_map(|pod| InstancePod::read(pod, context, namespace)));
         if pods.is_empty() {
             return Err(format!("no pod of Signpost runs in the namespace {namespace}"));
         }
-        pods.sort_by_key(|(rank, _)| *rank);
-        Ok(pods.into_iter().take(MAX_PODS).map(|(_, pod)| pod).collect())
+        pods.sort_by_key(|pod| (!pod.is_ready, pod.component));
+        pods.truncate(MAX_PODS);
+        Ok(pods)
     }
 }
 
@@ -130,6 +135,25 @@ impl UserContext {
 }
 
 impl InstancePod {
+    /// Reads a Pod object. Returns `None` if the pod is not running, or is none of the [`COMPONENTS`].
+    fn read(pod: &Value, context: &UserContext, namespace: &Label) -> Option<InstancePod> {
+        let metadata = &pod["metadata"];
+        let status = &pod["status"];
+        if status["phase"] != "Running" {
+            return None;
+        }
+        let label = &metadata["labels"]["app.kubernetes.io/component"];
+        let has_ready_condition =
+            items(&status["conditions"]).any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
+        Some(InstancePod {
+            context: context.clone(),
+            namespace: namespace.clone(),
+            name: metadata["name"].as_str()?.to_owned(),
+            component: COMPONENTS.iter().position(|known| label == known)?,
+            is_ready: has_ready_condition && metadata["deletionTimestamp"].is_null(),
+        })
+    }
+
     /// Runs Signpost in the pod, and returns its standard output whatever its exit code is.
     pub fn run(&self, arguments: &[String]) -> Result<Vec<u8>, String> {
         let output = self.kubectl("exec").args(["--container=signpost", "--", "/signpost"]).args(arguments).output();
@@ -140,18 +164,28 @@ impl InstancePod {
         self.context.kubectl(&["--namespace", self.namespace.as_str(), verb, &format!("pod/{}", self.name)])
     }
 
+    /// Connects, or writes the reason for the failure to standard error.
+    fn connect_or_report(&self) -> Option<PortForward> {
+        match self.connect() {
+            Ok(forward) => Some(forward),
+            Err(error) => {
+                eprintln!("skipping {self}: {error}");
+                None
+            }
+        }
+    }
+
     /// Forwards a port, and checks that an instance of the expected federation answers there.
     fn connect(&self) -> Result<PortForward, String> {
         let forward = self.forward()?;
         let outline = Server::at(Some(forward.address), None).json::<Value>("/outline", ());
         let outline = outline.map_err(|_| "its admin port does not answer")?;
         let expected = &self.context.zones;
-        match expected.is_empty()
-            || items(&outline["zones"]).any(|zone| expected.iter().any(|name| zone["name"] == *name))
-        {
-            true => Ok(forward),
-            false => Err("it serves no zone of the configuration file".to_owned()),
+        let has_expected_zone = items(&outline["zones"]).any(|zone| expected.iter().any(|name| zone["name"] == *name));
+        if !expected.is_empty() && !has_expected_zone {
+            return Err("it serves no zone of the configuration file".to_owned());
         }
+        Ok(forward)
     }
 
     fn forward(&self) -> Result<PortForward, String> {
@@ -164,18 +198,17 @@ impl InstancePod {
             .stderr(writer)
             .spawn()
             .map_err(cannot_run)?;
+        // The address is not known yet. Creating the value now ends kubectl on each of the following errors.
         let mut forward = PortForward { pod: self.clone(), address: ([0; 4], 0).into(), child };
+
         let (sender, lines) = mpsc::channel();
-        // The thread ends with kubectl, which prints a line for each connection and would block on a full pipe.
-        let read =
-            move || BufReader::new(reader).lines().map_while(Result::ok).for_each(|line| drop(sender.send(line)));
-        thread::Builder::new().name("kubectl".to_owned()).spawn(read).map_err(cannot_run)?;
+        let thread = thread::Builder::new().name("kubectl".to_owned());
+        thread.spawn(move || send_lines(reader, &sender)).map_err(cannot_run)?;
+
         let start = Instant::now();
         let mut last = format!("no response within {FORWARD_TIMEOUT:?}");
         while let Ok(line) = lines.recv_timeout(FORWARD_TIMEOUT.saturating_sub(start.elapsed())) {
-            if let Some(address) =
-                line.strip_prefix("Forwarding from ").and_then(|rest| rest.split(' ').next()?.parse().ok())
-            {
+            if let Some(address) = forwarded_address(&line) {
                 forward.address = address;
                 return Ok(forward);
             }
@@ -196,6 +229,19 @@ impl Drop for PortForward {
         // kubectl may have ended already.
         let _ = self.child.kill().and_then(|()| self.child.wait());
     }
+}
+
+/// Sends each line of kubectl's output, until kubectl ends. It goes on reading when the receiver has gone, because kubectl
+/// prints a line for each connection and would block on a full pipe.
+fn send_lines(output: io::PipeReader, sender: &mpsc::Sender<String>) {
+    for line in BufReader::new(output).lines().map_while(Result::ok) {
+        let _ = sender.send(line);
+    }
+}
+
+/// Returns the local address in a line such as `Forwarding from 127.0.0.1:41234 -> 8053`.
+fn forwarded_address(line: &str) -> Option<SocketAddr> {
+    line.strip_prefix("Forwarding from ")?.split(' ').next()?.parse().ok()
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

@@ -24,15 +24,12 @@ pub struct Reloaded(ReloadStatus);
 
 pub fn run(server: &Server) -> Result<Reloaded, String> {
     let before: ReloadStatus = server.json("/reloads", ())?;
-    // Behind a forwarded port, the same ID belongs to an unrelated process. SIGHUP would end it.
-    let is_here = |process: &&ProcessIdentity| {
-        process.name.starts_with("signpost") && ProcessIdentity::of(process.id).as_ref() == Some(*process)
-    };
-    let pid = before.process.as_ref().filter(is_here).and_then(|process| Pid::from_raw(process.id.try_into().ok()?));
+    let pid = before.process.as_ref().and_then(local_pid);
     let pid = pid.ok_or("the server runs on another machine or in another container: run this command there")?;
     kill_process(pid, Signal::HUP).map_err(|error| {
         format!("cannot send SIGHUP to the server ({error}): run this command as root, or as the server's user")
     })?;
+
     let start = Instant::now();
     loop {
         let now: ReloadStatus = server.json("/reloads", ())?;
@@ -53,15 +50,25 @@ pub fn run(server: &Server) -> Result<Reloaded, String> {
     }
 }
 
+/// Returns the ID of the server's process if it runs here. Behind a forwarded port, the same ID belongs to an unrelated
+/// process, which SIGHUP would end.
+fn local_pid(process: &ProcessIdentity) -> Option<Pid> {
+    let is_here = process.name.starts_with("signpost") && ProcessIdentity::of(process.id).as_ref() == Some(process);
+    if !is_here {
+        return None;
+    }
+    Pid::from_raw(process.id.try_into().ok()?)
+}
+
 impl fmt::Display for Reloaded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0.file {
             Some(file) => writeln!(f, "reloaded {}", file.display())?,
             None => writeln!(f, "reloaded the kubeconfig; the server has no configuration file")?,
         }
-        self.0
-            .postponed_keys
-            .iter()
-            .try_for_each(|key| writeln!(f, "the change of {key} takes effect at the next start"))
+        for key in &self.0.postponed_keys {
+            writeln!(f, "the change of {key} takes effect at the next start")?;
+        }
+        Ok(())
     }
 }
