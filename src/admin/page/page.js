@@ -43,7 +43,10 @@ const STATES = {
     unresponsive: ['unresponsive', 'The API server has sent nothing for 60 s. The last known addresses stay in the answers, last in their bands.'],
     failing: ['failing', 'Some probed addresses of the cluster are suspect or down.'],
     failed: ['failed', 'No probed address of the cluster works.'],
-    notSynced: ['not synced', 'No data yet. Names that only this cluster could have are answered with SERVFAIL, and with NXDOMAIN if this takes longer.'],
+    notSynced: [
+        'not synced',
+        'No data yet. Names that only this cluster could have are answered with SERVFAIL, and with NXDOMAIN if this takes longer.',
+    ],
     synced: ['synced', 'All objects were read, and changes are watched.'],
 };
 const CHANGE_KINDS = { cluster: 'Cluster', service: 'Service', health: 'Health', directive: 'Directive', configuration: 'Configuration' };
@@ -121,7 +124,7 @@ const signatures = new WeakMap();
  * which it may reuse. */
 function syncChildren(parent, items, key, build) {
     const before = new Map([...parent.children].map(node => [node.dataset.key, node]));
-    items.forEach((item, index) => {
+    for (const [index, item] of items.entries()) {
         const name = key(item);
         const signature = JSON.stringify(item);
         let node = before.get(name);
@@ -134,71 +137,63 @@ function syncChildren(parent, items, key, build) {
             node = built;
         }
         if (parent.children[index] !== node) parent.insertBefore(node, parent.children[index] ?? null);
-    });
-    before.forEach(node => node.remove());
+    }
+    for (const node of before.values()) node.remove();
 }
 
 /** Replaces the children of `parent` from index `from` on. Equal nodes stay, and with them selection and focus. */
 function patchChildren(parent, nodes, from = 0) {
     const before = [...parent.childNodes];
-    nodes.forEach((node, index) => {
-        if (index < from) return;
-        if (!before[index]) parent.append(node);
-        else if (!before[index].isEqualNode(node)) before[index].replaceWith(node);
-    });
-    before.slice(nodes.length).forEach(node => node.remove());
+    for (let index = from; index < nodes.length; index++) {
+        if (!before[index]) parent.append(nodes[index]);
+        else if (!before[index].isEqualNode(nodes[index])) before[index].replaceWith(nodes[index]);
+    }
+    for (const node of before.slice(nodes.length)) node.remove();
 }
+
+const isEmptyCell = cell => cell === null || cell === '';
 
 /** Creates a table without its empty columns. It has explicit roles, because `display: block` on narrow screens removes the implicit ones. */
 function table(caption, allColumns, allRows) {
-    const isUsed = (_, n) => n === 0 || allRows.length === 0 || allRows.some(cells => cells[n] !== null && cells[n] !== '');
-    const columns = allColumns.filter(isUsed);
-    const rows = allRows.map(cells => cells.filter(isUsed));
-    const head = el(
-        'thead',
-        { role: 'rowgroup' },
-        el(
-            'tr',
-            { role: 'row' },
-            columns.map(text => el('th', { scope: 'col', role: 'columnheader' }, text)),
+    const isUsed = allColumns.map((_, n) => n === 0 || allRows.length === 0 || allRows.some(cells => !isEmptyCell(cells[n])));
+    const columns = allColumns.filter((_, n) => isUsed[n]);
+    const rows = allRows.map(cells =>
+        row(
+            columns,
+            cells.filter((_, n) => isUsed[n]),
         ),
     );
-    return el(
-        'table.cards',
-        { role: 'table' },
-        el('caption', {}, caption),
-        head,
-        el(
-            'tbody',
-            { role: 'rowgroup' },
-            rows.map(cells => row(columns, cells)),
-        ),
-    );
+    const headers = columns.map(text => el('th', { scope: 'col', role: 'columnheader' }, text));
+    const head = el('thead', { role: 'rowgroup' }, el('tr', { role: 'row' }, headers));
+    const body = el('tbody', { role: 'rowgroup' }, rows);
+    return el('table.cards', { role: 'table' }, el('caption', {}, caption), head, body);
 }
 
 /** Creates a table row. The first cell is its header. A cell is text, a node, a list of both, or `null`. */
 function row(columns, cells) {
-    return el(
-        'tr',
-        { role: 'row' },
-        cells.map((cell, n) =>
-            n === 0
-                ? el('th', { scope: 'row', role: 'rowheader' }, cell)
-                : el(
-                      cell === null || cell === '' ? 'td.none' : 'td',
-                      { role: 'cell', 'data-head': columns[n] },
-                      Array.isArray(cell) ? el('div', {}, cell) : cell,
-                  ),
-        ),
-    );
+    const nodes = cells.map((cell, n) => (n === 0 ? el('th', { scope: 'row', role: 'rowheader' }, cell) : dataCell(columns[n], cell)));
+    return el('tr', { role: 'row' }, nodes);
 }
 
-const pairs = list =>
-    el(
-        'dl.pairs',
-        {},
-        list.filter(([, value]) => value).flatMap(([name, value]) => [el('dt', {}, name), el('dd', {}, value)]),
-    );
+function dataCell(column, cell) {
+    const content = Array.isArray(cell) ? el('div', {}, cell) : cell;
+    return el(isEmptyCell(cell) ? 'td.none' : 'td', { role: 'cell', 'data-head': column }, content);
+}
+
+/** Creates a list with one item for each of `contents`. */
+function bulletList(tag, contents) {
+    const items = contents.map(content => el('li', {}, content));
+    return el(tag, {}, items);
+}
+
+/** Creates a description list from `[name, value]` pairs. Those without a value are omitted. */
+function pairs(list) {
+    const node = el('dl.pairs');
+    for (const [name, value] of list) {
+        if (value) node.append(el('dt', {}, name), el('dd', {}, value));
+    }
+    return node;
+}
 
 // ---- announcements to screen readers
 
@@ -207,13 +202,11 @@ let announcedAt = 0;
 
 function announce(text) {
     clearTimeout(announceTimer);
-    announceTimer = setTimeout(
-        () => {
-            announcedAt = Date.now();
-            $('announcement').textContent = text;
-        },
-        Math.max(50, announcedAt + ANNOUNCE_INTERVAL - Date.now()),
-    );
+    const delay = Math.max(50, announcedAt + ANNOUNCE_INTERVAL - Date.now());
+    announceTimer = setTimeout(() => {
+        announcedAt = Date.now();
+        $('announcement').textContent = text;
+    }, delay);
 }
 
 // ---- state of the page in the URL, so that it can be bookmarked and shared
@@ -253,7 +246,8 @@ async function request(path, parameters, signal) {
     const query = new URLSearchParams(Object.entries(parameters ?? {}).filter(([, value]) => value !== '' && value !== null));
     const timeout = AbortSignal.timeout(REQUEST_TIMEOUT);
     const start = performance.now();
-    let response, body;
+    let response;
+    let body;
     try {
         response = await fetch(query.size ? `${path}?${query}` : path, {
             cache: 'no-store',
@@ -268,11 +262,13 @@ async function request(path, parameters, signal) {
         throw new NoResponse(path, { cause: error });
     }
     onResponse();
+
     // The resource timing excludes the time in which the browser was busy.
     const timing = performance.getEntriesByName(response.url, 'resource').at(-1);
     performance.clearResourceTimings();
     const duration = timing ? timing.responseEnd - timing.startTime : performance.now() - start;
     responseTimes.set(signal, (responseTimes.get(signal) ?? 0) + duration);
+
     if (!response.ok) throw new RequestRejected(body.trim() || `${path}: HTTP ${response.status}`);
     try {
         return JSON.parse(body);
@@ -284,9 +280,7 @@ async function request(path, parameters, signal) {
 function onResponse() {
     if (connection.lostSince) {
         announce('The server is reachable again.');
-        pollers.forEach(poller => {
-            poller.due = 0;
-        });
+        for (const poller of pollers) poller.due = 0;
     }
     connection.lastResponse = new Date();
     connection.lostSince = null;
@@ -306,15 +300,19 @@ function onFailure() {
     showConnection();
 }
 
+/** Returns the class, the state of the mark and the text of the indicator for the connection. */
+function connectionIndicator() {
+    if (connection.lostSince) return { className: 'live off', state: 'down', text: 'Unreachable' };
+    if (connection.lastResponse) return { className: 'live on', state: 'healthy', text: 'Live' };
+    return { className: 'live', state: 'unknown', text: 'Connecting' };
+}
+
 function showConnection() {
     const live = $('live');
-    const state = connection.lostSince ? 'off' : connection.lastResponse ? 'on' : '';
-    if (live.className !== `live ${state}`.trim()) {
-        live.className = `live ${state}`.trim();
-        live.replaceChildren(
-            mark({ off: 'down', on: 'healthy' }[state] ?? 'unknown'),
-            el('span', {}, { off: 'Unreachable', on: 'Live' }[state] ?? 'Connecting'),
-        );
+    const { className, state, text } = connectionIndicator();
+    if (live.className !== className) {
+        live.className = className;
+        live.replaceChildren(mark(state), el('span', {}, text));
         document.title = `${connection.lostSince ? '(unreachable) ' : ''}Signpost`;
     }
     if (!connection.lostSince) $('offline').replaceChildren();
@@ -324,12 +322,20 @@ function showConnection() {
 /** Repeats a request. `load` gets an abort signal: a new run aborts the previous one. `rejected` handles errors of the server. */
 class Poller {
     constructor(interval, load) {
-        Object.assign(this, { interval, load, due: 0, earliest: 0, controller: null });
+        this.interval = interval;
+        this.load = load;
+        /** Time of the next run, as from `performance.now()`. */
+        this.due = 0;
+        /** End of the pause after the last response. */
+        this.earliest = 0;
+        /** Abort controller of the current run, or `null` between runs. */
+        this.controller = null;
     }
 
     async run() {
         this.controller?.abort();
-        const controller = (this.controller = new AbortController());
+        const controller = new AbortController();
+        this.controller = controller;
         const start = performance.now();
         try {
             await this.load(controller.signal);
@@ -386,19 +392,24 @@ const clusterDirectives = name =>
 
 const CLUSTER_COLUMNS = ['Cluster', 'State', 'Last contact', 'Location', 'Services', 'Voters', 'Problems'];
 
-function clusterCells(cluster) {
-    const states = [];
-    if (cluster.failed) states.push(badge('failed'));
-    else if (cluster.failingAddresses) states.push(badge('failing', plural(cluster.failingAddresses, 'address fails', 'addresses fail')));
+/** Returns the badges and remarks in the column "State". */
+function clusterStateNodes(cluster) {
+    const nodes = [];
+    if (cluster.failed) nodes.push(badge('failed'));
+    else if (cluster.failingAddresses) nodes.push(badge('failing', plural(cluster.failingAddresses, 'address fails', 'addresses fail')));
     // The objects of an impaired cluster may still be synced, but it must not look healthy.
-    states.push(cluster.state === 'synced' && clusterState(cluster) !== 'synced' ? el('small', {}, 'synced') : badge(cluster.state));
-    if (cluster.snapshotTime && cluster.state !== 'synced') states.push(el('small', {}, 'of ', time(cluster.snapshotTime)));
-    if (cluster.unresponsive) states.push(badge('unresponsive'));
-    if (cluster.drained) states.push(badge('drained'));
+    nodes.push(cluster.state === 'synced' && clusterState(cluster) !== 'synced' ? el('small', {}, 'synced') : badge(cluster.state));
+    if (cluster.snapshotTime && cluster.state !== 'synced') nodes.push(el('small', {}, 'of ', time(cluster.snapshotTime)));
+    if (cluster.unresponsive) nodes.push(badge('unresponsive'));
+    if (cluster.drained) nodes.push(badge('drained'));
     for (const directive of clusterDirectives(cluster.name)) {
-        if (directive.phase === 'shifting') states.push(badge('shedding', 'draining'));
-        else if (directive.phase === 'scheduled') states.push(el('small', {}, `${directive.action} is scheduled`));
+        if (directive.phase === 'shifting') nodes.push(badge('shedding', 'draining'));
+        else if (directive.phase === 'scheduled') nodes.push(el('small', {}, `${directive.action} is scheduled`));
     }
+    return nodes;
+}
+
+function clusterCells(cluster) {
     const voter = cluster.voter;
     return [
         el(
@@ -406,7 +417,7 @@ function clusterCells(cluster) {
             { type: 'button', title: 'Show the services of this cluster', onclick: () => filterServices({ cluster: cluster.name }) },
             cluster.name,
         ),
-        states,
+        clusterStateNodes(cluster),
         [
             el('span.short', {}, cluster.contactAgeSeconds === null ? 'never' : `${age(cluster.contactAgeSeconds)} ago`),
             cluster.peer ? el('small', {}, `peer ${cluster.peer}`) : null,
@@ -426,115 +437,146 @@ function clusterCells(cluster) {
 /** Shows the measured round-trip times, with one row for each cluster that measures. */
 function showLatency(clusters) {
     const measuring = clusters.filter(cluster => cluster.roundTripMilliseconds);
-    const cells = ({ name, roundTripMilliseconds }) => {
-        const times = new Map(Object.entries(roundTripMilliseconds ?? {}));
-        const time = to => (times.has(to.name) ? `${times.get(to.name)} ms` : null);
-        return [name, ...clusters.map(time)];
-    };
     const columns = ['From', ...clusters.map(cluster => `to ${cluster.name}`)];
-    const nodes = [el('h3', {}, 'Round-trip times'), table('Measured by the instances in each cluster', columns, measuring.map(cells))];
+    const rows = measuring.map(cluster => latencyCells(cluster, clusters));
+    const nodes = [el('h3', {}, 'Round-trip times'), table('Measured by the instances in each cluster', columns, rows)];
     patchChildren($('latency'), measuring.length ? nodes : []);
+}
+
+function latencyCells(from, clusters) {
+    const times = new Map(Object.entries(from.roundTripMilliseconds));
+    return [from.name, ...clusters.map(to => (times.has(to.name) ? `${times.get(to.name)} ms` : null))];
 }
 
 /** Returns the badge of the worst state that occurs, and a text with the other counts. Each part is `[state, count, word]`, worst first. */
 function worstCount(parts) {
-    const worst = parts.find(([, n]) => n > 0) ?? parts.at(-1);
-    const text = ([state, n, word]) => `${count(n)} ${word ?? stateName(state)}`;
+    const worst = parts.find(([, number]) => number > 0) ?? parts.at(-1);
+    const [state, number] = worst;
     const others = parts.filter(part => part !== worst);
-    return [badge(worst[1] ? worst[0] : 'unknown', text(worst)), others.map(text).join(', ')];
+    return [badge(number ? state : 'unknown', countText(worst)), others.map(countText).join(', ')];
 }
 
+const countText = ([state, number, word]) => `${count(number)} ${word ?? stateName(state)}`;
+
 function showStatus() {
-    const { clusters, health, directives } = status;
-    // The server becomes ready after a while, even if no cluster has synced.
-    const hasData = clusters.length === 0 || clusters.some(cluster => cluster.state !== 'notSynced');
-    const isReady = status.notReady.length === 0 && hasData;
+    patchChildren($('facts'), [namesFact(), clustersFact(), probesFact(), serverFact()]);
+    patchChildren($('instance'), [document.createTextNode(status.instance)]);
+    showNotices();
+    showClusters();
+    showLatency(status.clusters);
+    drawTraffic();
+    showDirectives();
+    showFederation(status.federation);
+    showAbout();
+    updateFormHints();
+    drawMap();
+}
+
+/** Creates one of the summaries at the top of the page. */
+const fact = (title, value, remark) => el('div', {}, el('dt', {}, title), el('dd.big', {}, value), el('dd.more', {}, remark));
+
+function namesFact() {
+    const parts = ['down', 'failed_over', 'serving'].map(state => [state, status.nameStates[state]]);
+    return fact('Names', ...worstCount(parts));
+}
+
+function clustersFact() {
+    const { clusters } = status;
     const synced = clusters.filter(cluster => cluster.state === 'synced').length;
-    const failing = clusters.filter(cluster => cluster.failed || cluster.failingAddresses);
-    const failure = failing.every(cluster => cluster.failed) ? 'failed' : 'failing';
     const syncedText = `${synced} of ${clusters.length} synced`;
-    const verdicts = health && [
+    const failing = clusters.filter(cluster => cluster.failed || cluster.failingAddresses);
+    if (failing.length === 0) {
+        return fact('Clusters', badge(synced === clusters.length ? 'healthy' : 'fromSnapshot', syncedText), drainedClusters(clusters));
+    }
+    const failure = failing.every(cluster => cluster.failed) ? 'failed' : 'failing';
+    return fact('Clusters', badge(failure, `${failing.length} of ${clusters.length} ${failure}`), `${syncedText}, ${drainedClusters(clusters)}`);
+}
+
+function probesFact() {
+    const { health } = status;
+    if (!health) return fact('Probed addresses', '–', 'probes are off');
+    const verdicts = [
         ['down', health.down],
         ['suspect', health.suspect],
         ['healthy', health.up, 'up'],
     ];
-    const facts = [
-        ['Names', ...worstCount(['down', 'failed_over', 'serving'].map(state => [state, status.nameStates[state]]))],
-        [
-            'Clusters',
-            failing.length
-                ? badge(failure, `${failing.length} of ${clusters.length} ${failure}`)
-                : badge(synced === clusters.length ? 'healthy' : 'fromSnapshot', syncedText),
-            failing.length ? `${syncedText}, ${drainedClusters(clusters)}` : drainedClusters(clusters),
-        ],
-        ['Probed addresses', ...(verdicts ? worstCount(verdicts) : ['–', 'probes are off'])],
-        ['Server', badge(isReady ? 'healthy' : 'down', isReady ? 'ready' : hasData ? 'not ready' : 'no data'), `up ${age(status.uptimeSeconds)}`],
-    ].map(fact => el('div', {}, el('dt', {}, fact[0]), el('dd.big', {}, fact[1]), el('dd.more', {}, fact[2])));
-    patchChildren($('facts'), facts);
-    patchChildren($('instance'), [document.createTextNode(status.instance)]);
+    return fact('Probed addresses', ...worstCount(verdicts));
+}
 
+function serverFact() {
+    const { clusters, notReady } = status;
+    const uptime = `up ${age(status.uptimeSeconds)}`;
+    // The server becomes ready after a while, even if no cluster has synced.
+    const hasData = clusters.length === 0 || clusters.some(cluster => cluster.state !== 'notSynced');
+    if (!hasData) return fact('Server', badge('down', 'no data'), uptime);
+    if (notReady.length > 0) return fact('Server', badge('down', 'not ready'), uptime);
+    return fact('Server', badge('healthy', 'ready'), uptime);
+}
+
+function showNotices() {
+    // Each notice is `[state, text]`.
     const notices = status.notReady.map(reason => ['down', `Not ready: ${reason}`]);
-    if (health?.ownBallotCounted === false) notices.push(['suspect', 'Other instances do not get the votes of this one.']);
-    for (const cluster of clusters) {
-        for (const state of [...(cluster.failed ? ['failed'] : []), cluster.state, ...(cluster.unresponsive ? ['unresponsive'] : [])]) {
-            if (state !== 'synced') notices.push([state, `${cluster.name}: ${stateName(state)}. ${STATES[state]?.[1] ?? ''}`]);
-        }
+    if (status.health?.ownBallotCounted === false) notices.push(['suspect', 'Other instances do not get the votes of this one.']);
+    for (const cluster of status.clusters) {
+        if (cluster.failed) notices.push(stateNotice(cluster, 'failed'));
+        if (cluster.state !== 'synced') notices.push(stateNotice(cluster, cluster.state));
+        if (cluster.unresponsive) notices.push(stateNotice(cluster, 'unresponsive'));
         for (const problem of cluster.problems) notices.push(['suspect', `${cluster.name}: ${problem}`]);
     }
     for (const text of [...status.warnings, ...status.problems]) notices.push(['suspect', text]);
-    syncChildren(
-        $('notices'),
-        notices,
-        notice => notice[1],
-        ([state, text]) => el(`li.s-${symbolOf(state)}`, {}, mark(state), ' ', el('span', {}, text)),
-    );
+    syncChildren($('notices'), notices, ([, text]) => text, noticeItem);
+}
 
+const stateNotice = (cluster, state) => [state, `${cluster.name}: ${stateName(state)}. ${STATES[state]?.[1] ?? ''}`];
+const noticeItem = ([state, text]) => el(`li.s-${symbolOf(state)}`, {}, mark(state), ' ', el('span', {}, text));
+
+function showClusters() {
+    const { clusters } = status;
     if (!$('cluster-table').firstChild) $('cluster-table').append(table('All clusters of the federation', CLUSTER_COLUMNS, []));
+    // With the directives in the items, a row is also rebuilt when only they change.
     const items = clusters.map(cluster => ({ ...cluster, directives: clusterDirectives(cluster.name) }));
-    syncChildren(
-        $('cluster-table').querySelector('tbody'),
-        items,
-        cluster => cluster.name,
-        (cluster, before) => {
-            const built = row(CLUSTER_COLUMNS, clusterCells(cluster));
-            // The first cell has a button, which may have the focus.
-            if (before) patchChildren(before, [...built.children], 1);
-            return before ?? built;
-        },
-    );
+    syncChildren($('cluster-table').querySelector('tbody'), items, cluster => cluster.name, clusterRow);
 
     const notes = clusters.flatMap(cluster => (cluster.notes ?? []).map(note => el('li', {}, `${cluster.name}: ${note}`)));
     $('cluster-notes').hidden = notes.length === 0;
     patchChildren($('cluster-notes').lastChild, notes);
+}
 
-    showLatency(clusters);
-    drawTraffic();
+/** Creates the row of a cluster, or updates its previous row `before`. */
+function clusterRow(cluster, before) {
+    const built = row(CLUSTER_COLUMNS, clusterCells(cluster));
+    if (!before) return built;
+    // The first cell stays, because its button may have the focus.
+    patchChildren(before, [...built.children], 1);
+    return before;
+}
 
-    const current = directives.filter(directive => directive.phase !== 'over');
+function showDirectives() {
+    const current = status.directives.filter(directive => directive.phase !== 'over');
     const box = $('directives');
-    if (current.length === 0) box.replaceChildren();
-    else {
-        if (!box.firstChild) box.append(el('h3', {}, 'Directives'), el('ul.directives'));
-        syncChildren(
-            box.lastChild,
-            current,
-            directive => JSON.stringify(directive),
-            directive => el('li', {}, directiveText(directive)),
-        );
+    if (current.length === 0) {
+        box.replaceChildren();
+        return;
     }
-    showFederation(status.federation);
-    const zones = status.zones.map(zone => zone.name.replace(/\.$/, ''));
-    $('about').textContent =
-        `Signpost ${status.version}. Zones: ${zones.join(', ') || 'none'}. ` +
-        `Listeners: ${status.listeners.map(listener => `${listener.address} (${listener.view})`).join(', ') || 'none'}.`;
+    if (!box.firstChild) box.append(el('h3', {}, 'Directives'), el('ul.directives'));
+    syncChildren(box.lastChild, current, JSON.stringify, directive => el('li', {}, directiveText(directive)));
+}
+
+function showAbout() {
+    const zones = status.zones.map(zoneName).join(', ');
+    const listeners = status.listeners.map(listener => `${listener.address} (${listener.view})`).join(', ');
+    $('about').textContent = `Signpost ${status.version}. Zones: ${zones || 'none'}. Listeners: ${listeners || 'none'}.`;
+}
+
+/** Adapts the placeholders and the options of the forms to the server's zones and clusters. */
+function updateFormHints() {
     const [hostZone] = hostZones();
-    if (!$('q-name').placeholder && zones.length) $('q-name').placeholder = hostZone ? `shop.${hostZone}` : `cart.shop.${serviceZone()}`;
+    if (!$('q-name').placeholder && status.zones.length) $('q-name').placeholder = hostZone ? `shop.${hostZone}` : `cart.shop.${serviceZone()}`;
     if (hostZone) $('search').placeholder = serviceZone() ? 'host name or name.namespace' : 'part of a host name';
 
-    options($('cluster'), [['', 'any'], ...clusters.map(cluster => [cluster.name, cluster.name])], urlState.cluster);
+    options($('cluster'), [['', 'any'], ...status.clusters.map(cluster => [cluster.name, cluster.name])], urlState.cluster);
     // The chosen view reaches the URL only when the form is submitted.
     options($('q-view'), [['', 'outside'], ...clustersWithView().map(name => [name, `inside ${name}`])], $('q-view').value);
-    drawMap();
 }
 
 /** Shows the clusters and objects of the federation control plane, if the configuration has its address. */
@@ -547,35 +589,38 @@ function showFederation(federation) {
         return;
     }
     const { status: reported, moreObjects, moreNamespaces } = federation.reported;
-    const clusters = reported.clusters.map(cluster => [
-        cluster.name,
-        cluster.isDead ? 'dead' : !cluster.isReachable ? 'unreachable' : cluster.isSynced ? 'synced' : 'not synced',
-        count(cluster.objects),
-        cluster.queued ? count(cluster.queued) : null,
-        cluster.orphans ? count(cluster.orphans) : null,
-    ]);
-    const objects = reported.objects.map(({ kind, namespace, name, clusters: states }) => [
-        `${kind} ${namespace ? `${namespace}/` : ''}${name}`,
-        states.filter(([, state]) => state === 'synced').length || null,
-        states
-            .filter(([, state]) => state !== 'synced')
-            .map(([cluster, state]) => `${cluster}: ${state}`)
-            .join('; '),
-    ]);
-    const namespaces = reported.namespaces.map(({ name, survives, reason }) => [
-        name,
-        survives === 'afterMove' ? 'after a move' : survives,
-        reason,
-    ]);
-    const nodes = [
-        reported.paused && el('p', {}, `Paused: ${reported.paused}`),
-        table('Members of the federation', ['Cluster', 'State', 'Objects', 'Waiting', 'Orphans'], clusters),
-        namespaces.length > 0 && table('Namespaces', ['Namespace', 'Survives a cluster loss', 'Reason'], namespaces),
-        moreNamespaces > 0 && el('p.hint', {}, `And ${plural(moreNamespaces, 'more namespace')}.`),
-        table('Federated objects, those with problems first', ['Object', 'Synced clusters', 'Other clusters'], objects),
-        moreObjects > 0 && el('p.hint', {}, `And ${plural(moreObjects, 'more object')}.`),
-    ];
-    patchChildren(box, nodes.filter(Boolean));
+    const members = reported.clusters.map(memberCells);
+    const namespaces = reported.namespaces.map(namespaceCells);
+    const objects = reported.objects.map(federatedObjectCells);
+
+    const nodes = [];
+    if (reported.paused) nodes.push(el('p', {}, `Paused: ${reported.paused}`));
+    nodes.push(table('Members of the federation', ['Cluster', 'State', 'Objects', 'Waiting', 'Orphans'], members));
+    if (namespaces.length > 0) nodes.push(table('Namespaces', ['Namespace', 'Survives a cluster loss', 'Reason'], namespaces));
+    if (moreNamespaces > 0) nodes.push(el('p.hint', {}, `And ${plural(moreNamespaces, 'more namespace')}.`));
+    nodes.push(table('Federated objects, those with problems first', ['Object', 'Synced clusters', 'Other clusters'], objects));
+    if (moreObjects > 0) nodes.push(el('p.hint', {}, `And ${plural(moreObjects, 'more object')}.`));
+    patchChildren(box, nodes);
+}
+
+function memberCells(cluster) {
+    const { name, objects, queued, orphans } = cluster;
+    return [name, memberState(cluster), count(objects), queued ? count(queued) : null, orphans ? count(orphans) : null];
+}
+
+function memberState(cluster) {
+    if (cluster.isDead) return 'dead';
+    if (!cluster.isReachable) return 'unreachable';
+    return cluster.isSynced ? 'synced' : 'not synced';
+}
+
+const namespaceCells = ({ name, survives, reason }) => [name, survives === 'afterMove' ? 'after a move' : survives, reason];
+
+function federatedObjectCells({ kind, namespace, name, clusters }) {
+    const objectName = namespace ? `${namespace}/${name}` : name;
+    const others = clusters.filter(([, state]) => state !== 'synced').map(([cluster, state]) => `${cluster}: ${state}`);
+    const synced = clusters.length - others.length;
+    return [`${kind} ${objectName}`, synced || null, others.join('; ')];
 }
 
 function drainedClusters(clusters) {
@@ -603,18 +648,22 @@ function clustersWithView() {
 /** Returns the views from which the open service can be queried. Zones of the schema mcs refuse clients outside of all clusters. */
 function availableViews() {
     const inside = clustersWithView().map(name => [name, `inside ${name}`]);
-    return !isHost(urlState.service) && serviceZone().startsWith('svc.') && inside.length ? inside : [['', 'outside'], ...inside];
+    const isOnlyForClusters = !isHost(urlState.service) && serviceZone().startsWith('svc.');
+    return isOnlyForClusters && inside.length ? inside : [['', 'outside'], ...inside];
 }
+
+/** Returns the name of a zone without the final dot. */
+const zoneName = zone => zone.name.replace(/\.$/, '');
 
 /** Returns the part of service names after `SERVICE.NAMESPACE.`, for the first zone with services. */
 function serviceZone() {
     const zone = status?.zones.find(zone => zone.schema === 'federation') ?? status?.zones.find(zone => zone.schema === 'mcs');
-    const name = zone?.name.replace(/\.$/, '') ?? '';
-    return zone?.schema === 'mcs' ? `svc.${name}` : name;
+    if (!zone) return '';
+    return zone.schema === 'mcs' ? `svc.${zoneName(zone)}` : zoneName(zone);
 }
 
 /** Returns the names of the zones with the schema hosts. */
-const hostZones = () => (status?.zones ?? []).filter(zone => zone.schema === 'hosts').map(zone => zone.name.replace(/\.$/, ''));
+const hostZones = () => (status?.zones ?? []).filter(zone => zone.schema === 'hosts').map(zoneName);
 
 /** Updates the options of a select element if they changed. A selected option stays, even if it no longer exists. */
 function options(select, list, chosen) {
@@ -650,17 +699,19 @@ const eventState = event => (event.isRecovery ? 'healthy' : 'down');
 
 function showEvents() {
     $('no-events').textContent = events.length ? '' : `No failover in the last ${HISTORY_HOURS} hours.`;
-    const item = event =>
-        el(
-            'li',
-            { title: event.examples.map(shortName).join(', ') || null },
-            el(`span.s-${eventState(event)}`, {}, mark(eventState(event))),
-            el('span.when', {}, ' ', time(event.time), ' '),
-            el('strong', {}, `${event.cluster} `),
-            event.text,
-        );
-    patchChildren($('event-list'), events.slice(-eventsShown).reverse().map(item));
+    patchChildren($('event-list'), events.slice(-eventsShown).reverse().map(eventItem));
     $('more-events').hidden = events.length <= eventsShown;
+}
+
+function eventItem(event) {
+    return el(
+        'li',
+        { title: event.examples.map(shortName).join(', ') || null },
+        el(`span.s-${eventState(event)}`, {}, mark(eventState(event))),
+        el('span.when', {}, ' ', time(event.time), ' '),
+        el('strong', {}, `${event.cluster} `),
+        event.text,
+    );
 }
 
 /** Returns the answers of some steps: their `total`, and the `share` of a cluster from 0 to 1. */
@@ -677,41 +728,58 @@ function drawTraffic() {
     const recent = events.filter(event => now - secondOf(event) < PLOT_SPANS.at(-1));
     const needed = Math.max(status.uptimeSeconds, ...recent.map(event => now - secondOf(event)));
     const span = PLOT_SPANS.find(span => span >= needed) ?? PLOT_SPANS.at(-1);
-    const [from, width] = [now - span, Math.max(stepSeconds, span / MAX_PLOT_COLUMNS)];
-    const columnOf = step => step.start - (step.start % width);
-    const columns = [...new Set(steps.map(columnOf))].map(start => ({ start, ...sumSteps(steps.filter(step => columnOf(step) === start)) }));
+    const columnWidth = Math.max(stepSeconds, span / MAX_PLOT_COLUMNS);
+    const plot = { from: now - span, span, columnWidth, columns: plotColumns(steps, columnWidth), events: recent };
     const current = sumSteps(steps.filter(step => step.start >= now - CURRENT_PERIOD));
 
-    const area = (name, height) =>
-        svg('path', { class: name, d: columns.map(column => `M${column.start - from} 1v${-height(column)}h${width}V1z`).join('') });
-    const marker = event => {
-        const title = `${time(event.time).textContent} ${event.cluster} ${event.text}`;
-        const node = el(`span.event.s-${eventState(event)}`, { title }, mark(eventState(event)));
-        node.style.left = `${Math.min(100, (100 * (secondOf(event) - from)) / span)}%`;
-        return node;
-    };
-    const lane = ({ name }) => {
-        const areas = [area('all', () => 1), area('share', column => column.share(name))];
-        return el(
-            'li',
-            { 'data-key': name },
-            el('span', {}, name),
-            el('strong', {}, current.total ? percent(current.share(name)) : '–'),
-            el(
-                'div.plot',
-                { 'aria-hidden': 'true' },
-                svg('svg', { viewBox: `0 0 ${span} 1`, preserveAspectRatio: 'none' }, ...areas),
-                recent.filter(event => event.cluster === name).map(marker),
-            ),
-        );
-    };
-    patchChildren($('lanes'), status.clusters.map(lane));
-    const label = second => el('span', {}, new Date(1000 * second).toLocaleTimeString([], { timeStyle: 'short' }));
-    patchChildren($('axis'), [from, from + span / 2, now].map(label));
+    const lanes = status.clusters.map(cluster => lane(plot, cluster.name, current));
+    patchChildren($('lanes'), lanes);
+    patchChildren($('axis'), [plot.from, plot.from + span / 2, now].map(axisLabel));
     $('traffic-text').textContent = steps.length
         ? `Answers of this instance by their first cluster, over ${age(span)}. The numbers cover the last minute.`
         : 'This instance has sent no answer with an address of a cluster in the last hour.';
 }
+
+/** Sums the steps in columns of `width` seconds. Each column has its `start`, and the result of `sumSteps`. */
+function plotColumns(steps, width) {
+    const stepsByColumn = new Map();
+    for (const step of steps) {
+        const start = step.start - (step.start % width);
+        if (!stepsByColumn.has(start)) stepsByColumn.set(start, []);
+        stepsByColumn.get(start).push(step);
+    }
+    return [...stepsByColumn].map(([start, inColumn]) => ({ start, ...sumSteps(inColumn) }));
+}
+
+/** Creates the row of one cluster: its name, its share of the `current` answers, and its plot. */
+function lane(plot, cluster, current) {
+    const background = plotArea(plot, 'all', () => 1);
+    const share = plotArea(plot, 'share', column => column.share(cluster));
+    const image = svg('svg', { viewBox: `0 0 ${plot.span} 1`, preserveAspectRatio: 'none' }, background, share);
+    const markers = plot.events.filter(event => event.cluster === cluster).map(event => eventMarker(plot, event));
+    return el(
+        'li',
+        { 'data-key': cluster },
+        el('span', {}, cluster),
+        el('strong', {}, current.total ? percent(current.share(cluster)) : '–'),
+        el('div.plot', { 'aria-hidden': 'true' }, image, markers),
+    );
+}
+
+/** Creates a path with one bar for each column. `height` returns the height of a column's bar, from 0 to 1. */
+function plotArea(plot, className, height) {
+    const bars = plot.columns.map(column => `M${column.start - plot.from} 1v${-height(column)}h${plot.columnWidth}V1z`);
+    return svg('path', { class: className, d: bars.join('') });
+}
+
+function eventMarker(plot, event) {
+    const title = `${time(event.time).textContent} ${event.cluster} ${event.text}`;
+    const node = el(`span.event.s-${eventState(event)}`, { title }, mark(eventState(event)));
+    node.style.left = `${Math.min(100, (100 * (secondOf(event) - plot.from)) / plot.span)}%`;
+    return node;
+}
+
+const axisLabel = second => el('span', {}, new Date(1000 * second).toLocaleTimeString([], { timeStyle: 'short' }));
 
 // ---- the map
 
@@ -720,24 +788,28 @@ let route = null;
 /** Latitudes of the upper and lower edge. */
 const MAP_LATITUDES = { top: 84, bottom: -57 };
 
+const hasCoordinates = place => Number.isFinite(place?.latitude) && Number.isFinite(place?.longitude);
+/** Returns `[x, y]` of a place. `scale` is the number of pixels per degree. */
+const mapPoint = ({ latitude, longitude }, scale) => [(longitude + 180) * scale, (MAP_LATITUDES.top - latitude) * scale];
+
 function drawMap() {
     if (!status) return;
     const map = $('map');
     const width = map.clientWidth || 360;
     const scale = width / 360;
     const height = (MAP_LATITUDES.top - MAP_LATITUDES.bottom) * scale;
-    const signature = JSON.stringify([width, route, status.clusters.map(c => [c.name, clusterState(c), c.latitude, c.longitude])]);
+    const shown = status.clusters.map(cluster => [cluster.name, clusterState(cluster), cluster.latitude, cluster.longitude]);
+    const signature = JSON.stringify([width, route, shown]);
     if (map.dataset.signature === signature) return;
     map.dataset.signature = signature;
+
     map.setAttribute('viewBox', `0 0 ${width} ${height}`);
     // The coastlines are in half degrees from 180° west and 90° north.
     $('land').setAttribute('transform', `translate(0 ${-(90 - MAP_LATITUDES.top) * scale}) scale(${scale / 2})`);
-    const point = ({ latitude, longitude }) => [(longitude + 180) * scale, (MAP_LATITUDES.top - latitude) * scale];
-    const hasCoordinates = place => Number.isFinite(place?.latitude) && Number.isFinite(place?.longitude);
 
     const located = status.clusters.filter(hasCoordinates);
-    const clusters = located.map(cluster => ({ name: cluster.name, state: clusterState(cluster), at: point(cluster) }));
-    const client = hasCoordinates(route?.location) ? { name: 'client', state: 'client', at: point(route.location) } : null;
+    const clusters = located.map(cluster => ({ name: cluster.name, state: clusterState(cluster), at: mapPoint(cluster, scale) }));
+    const client = hasCoordinates(route?.location) ? { name: 'client', state: 'client', at: mapPoint(route.location, scale) } : null;
     const marks = client ? [client, ...clusters] : clusters;
     separateMarks(marks);
     // The client comes last, so that it is drawn over a cluster at the same place.
@@ -763,56 +835,68 @@ function separateMarks(marks) {
 
 /** Creates the marks, with names where there is room. The title of each mark has its name, too. */
 function markNodes(marks, width, height) {
-    const boxes = marks.map(({ at: [x, y] }) => [x - 9, y - 9, x + 9, y + 9]);
-    const isFree = ([a, b, c, d]) =>
-        a >= 0 && b >= 0 && c <= width && d <= height && boxes.every(([e, f, g, h]) => c < e || g < a || d < f || h < b);
-    return marks.map(({ name, state, at: [x, y] }) => {
-        const group = svg('g', { class: `s-${symbolOf(state)}` });
-        group.append(
-            svg('title', {}, document.createTextNode(`${name}: ${stateName(state)}`)),
+    // Areas that a further name must not cover.
+    const taken = marks.map(({ at: [x, y] }) => ({ left: x - 9, top: y - 9, right: x + 9, bottom: y + 9 }));
+    const nodes = [];
+    for (const { name, state, at } of marks) {
+        const [x, y] = at;
+        const group = svg(
+            'g',
+            { class: `s-${symbolOf(state)}` },
+            svg('title', {}, `${name}: ${stateName(state)}`),
             svg('circle', { class: 'halo', cx: x, cy: y, r: 9.5 }),
             svg('use', { href: `#m-${symbolOf(state)}`, x: x - 8, y: y - 8, width: 16, height: 16 }),
         );
-        const short = name.length > 24 ? `${name.slice(0, 23)}…` : name;
-        const long = short.length * 6.8;
-        const tries = [
-            [x + 11, y + 4, 'start'],
-            [x - 11, y + 4, 'end'],
-            [x, y - 13, 'middle'],
-            [x, y + 21, 'middle'],
-            [x + 11, y + 18, 'start'],
-            [x + 11, y - 10, 'start'],
-        ];
-        for (const [tx, ty, anchor] of tries) {
-            const left = anchor === 'start' ? tx : anchor === 'end' ? tx - long : tx - long / 2;
-            const box = [left, ty - 11, left + long, ty + 3];
-            if (!isFree(box)) continue;
-            boxes.push(box);
-            group.append(svg('text', { x: tx, y: ty, 'text-anchor': anchor }, document.createTextNode(short)));
-            break;
+        const text = name.length > 24 ? `${name.slice(0, 23)}…` : name;
+        const label = labelPlaces(text, x, y).find(({ box }) => isOnMap(box, width, height) && !taken.some(other => overlaps(box, other)));
+        if (label) {
+            taken.push(label.box);
+            group.append(svg('text', { x: label.x, y: label.y, 'text-anchor': label.anchor }, text));
         }
-        return group;
+        nodes.push(group);
+    }
+    return nodes;
+}
+
+/** Returns the possible places for the name of a mark, the best first. Each has the estimated `box` that `text` would cover. */
+function labelPlaces(text, markX, markY) {
+    const width = text.length * 6.8;
+    const widthBeforeAnchor = { start: 0, middle: width / 2, end: width };
+    const places = [
+        [markX + 11, markY + 4, 'start'],
+        [markX - 11, markY + 4, 'end'],
+        [markX, markY - 13, 'middle'],
+        [markX, markY + 21, 'middle'],
+        [markX + 11, markY + 18, 'start'],
+        [markX + 11, markY - 10, 'start'],
+    ];
+    return places.map(([x, y, anchor]) => {
+        const left = x - widthBeforeAnchor[anchor];
+        return { x, y, anchor, box: { left, top: y - 11, right: left + width, bottom: y + 3 } };
     });
 }
 
+const isOnMap = (box, width, height) => box.left >= 0 && box.top >= 0 && box.right <= width && box.bottom <= height;
+const overlaps = (a, b) => a.left <= b.right && b.left <= a.right && a.top <= b.bottom && b.top <= a.bottom;
+
 /** Creates lines from the client to the returned clusters, the short way around the world. */
 function routes(client, clusters, width) {
-    return route.clusters.flatMap((name, rank) => {
+    const lines = [];
+    for (const [rank, name] of route.clusters.entries()) {
         const cluster = clusters.find(cluster => cluster.name === name);
-        if (!cluster) return [];
-        const line = (from, to) =>
-            svg('line', {
-                class: rank === 0 ? 'first' : 'later',
-                x1: client.at[0] + from,
-                y1: client.at[1],
-                x2: cluster.at[0] + to,
-                y2: cluster.at[1],
-            });
-        const apart = cluster.at[0] - client.at[0];
-        if (Math.abs(apart) <= width / 2) return [line(0, 0)];
-        const round = apart > 0 ? width : -width;
-        return [line(0, -round), line(round, 0)];
-    });
+        if (!cluster) continue;
+        const [x1, y1] = client.at;
+        const [x2, y2] = cluster.at;
+        const line = { class: rank === 0 ? 'first' : 'later', x1, y1, x2, y2 };
+        if (Math.abs(x2 - x1) <= width / 2) {
+            lines.push(svg('line', line));
+        } else {
+            // One line leaves the map at one edge, and another one enters it at the opposite edge.
+            const shift = x2 > x1 ? width : -width;
+            lines.push(svg('line', { ...line, x2: x2 - shift }), svg('line', { ...line, x1: x1 + shift }));
+        }
+    }
+    return lines;
 }
 
 // ---- services
@@ -852,6 +936,12 @@ const shortName = key => key.split('/').reverse().join('.');
 const fullName = key => (isHost(key) ? key : `${shortName(key)}.${serviceZone()}`);
 const isOpen = service => keyOf(service) === urlState.service;
 
+/** Returns the entry of the open service from the last response, if it has one. */
+function openSummary() {
+    if (!services) return undefined;
+    return [...services.services, services.pinned].find(service => service && isOpen(service));
+}
+
 function showServices() {
     if (!services) return;
     const { total, matching, complete, filter } = services;
@@ -863,14 +953,10 @@ function showServices() {
     const note = complete ? '' : '; the search reached its time limit';
     if ($('count').textContent !== text + note) $('count').textContent = text + note;
 
-    const pinned = urlState.service && !listed.some(isOpen) && services.pinned && isOpen(services.pinned) ? [services.pinned] : [];
-    const rows = [...pinned.map(service => ({ ...service, note: 'not on this page of the list' })), ...listed];
-    syncChildren(
-        $('list'),
-        rows.map(service => ({ ...service, open: isOpen(service) })),
-        keyOf,
-        serviceRow,
-    );
+    const rows = listed.map(service => ({ ...service, open: isOpen(service) }));
+    const { pinned } = services;
+    if (pinned && isOpen(pinned) && !listed.some(isOpen)) rows.unshift({ ...pinned, note: 'not on this page of the list', open: true });
+    syncChildren($('list'), rows, keyOf, serviceRow);
 
     $('pages').hidden = matching <= PAGE_SIZE && first === 0;
     $('page').textContent = listed.length ? `${count(first + 1)} to ${count(first + listed.length)}` : '';
@@ -882,7 +968,8 @@ function showServices() {
 
 function serviceRow(service, before) {
     const node = before ?? el('li', {}, el('div.head', {}), el('ul.backends', {}));
-    const [head, backends] = ['.head', '.backends'].map(part => node.querySelector(`:scope > ${part}`));
+    const head = node.querySelector(':scope > .head');
+    const backends = node.querySelector(':scope > .backends');
     if (!before) {
         const button = el(
             'button',
@@ -893,6 +980,7 @@ function serviceRow(service, before) {
         head.append(el('h3', {}, button), el('span'));
         backends.setAttribute('aria-label', `Clusters of ${shortName(keyOf(service))}`);
     }
+
     head.lastChild.replaceWith(service.state === 'deleted' ? badge('unknown', 'does not exist') : badge(service.nameState ?? service.state));
     node.querySelector('.note')?.remove();
     const notes = [service.note, ...(service.omissions ?? [])].filter(Boolean);
@@ -908,18 +996,7 @@ function backendItem(backend) {
     const notes = [];
     if (backend.state !== 'healthy') notes.push(stateName(backend.state));
     if (backend.reason) notes.push(backend.reason);
-    const probed = backend.up + backend.suspect + backend.down;
-    if (backend.down || backend.suspect) {
-        notes.push(
-            `${[
-                [backend.down, 'down'],
-                [backend.suspect, 'suspect'],
-            ]
-                .filter(([n]) => n)
-                .map(([n, verdict]) => `${n} ${verdict}`)
-                .join(', ')} of ${probed}`,
-        );
-    }
+    if (backend.down || backend.suspect) notes.push(failuresText(backend));
     if (backend.load !== null && backend.load !== undefined) notes.push(`load ${percent(backend.load)}`);
     if (backend.shedPercent > 0 && backend.state !== 'drained') notes.push(`sheds ${backend.shedPercent} %`);
     if (backend.step > 1) notes.push(`step ${backend.step}`);
@@ -936,6 +1013,14 @@ function backendItem(backend) {
     );
 }
 
+/** Returns a text such as "1 down, 2 suspect of 4". */
+function failuresText({ up, suspect, down }) {
+    const parts = [];
+    if (down) parts.push(`${down} down`);
+    if (suspect) parts.push(`${suspect} suspect`);
+    return `${parts.join(', ')} of ${up + suspect + down}`;
+}
+
 function toggle(key) {
     if (urlState.service === key) return close();
     updateUrl({ service: key, serviceView: '', serviceType: '' }, true);
@@ -948,8 +1033,7 @@ function showOpenService() {
     details = null;
     showServices();
     if (urlState.service) {
-        const isListed = [...(services?.services ?? []), ...(services?.pinned ? [services.pinned] : [])].some(isOpen);
-        if (!isListed) servicesPoller.run();
+        if (!openSummary()) servicesPoller.run();
         explanationPoller.run();
     }
 }
@@ -970,44 +1054,37 @@ function attachDetails() {
     if (!urlState.service || !status) return;
     const node = rowOf(urlState.service);
     if (!node) return;
-    if (!details) {
-        const reload = () => {
-            updateUrl({ serviceView: details.view.value, serviceType: details.type.value });
-            explanationPoller.run();
-        };
-        details = {
-            view: el('select', { onchange: reload }),
-            type: el('select', { onchange: reload }),
-            body: el('div.scope', {}, el('p.hint', {}, 'Loading')),
-            signature: '',
-        };
-        const explainButton = el(
-            'button',
-            {
-                type: 'button',
-                onclick: () => {
-                    const view = { view: urlState.serviceView, type: urlState.serviceType };
-                    updateUrl({ name: fullName(urlState.service), ...view, client: '', subnet: '' }, true);
-                    fillInputs();
-                    explainFromForm(true);
-                },
-            },
-            'Explain for one client',
-        );
-        details.node = el(
-            'div.detail',
-            {},
-            el('div.controls', {}, el('label', {}, 'Client', details.view), el('label', {}, 'Type', details.type), explainButton),
-            details.body,
-        );
-        options(
-            details.type,
-            ['', 'AAAA', ...(isHost(urlState.service) ? [] : ['SRV']), 'HTTPS'].map(type => [type, type || 'A']),
-            urlState.serviceType,
-        );
-    }
+    if (!details) details = createDetails();
     options(details.view, availableViews(), urlState.serviceView || availableViews()[0][0]);
     if (details.node.parentNode !== node) node.append(details.node);
+}
+
+function createDetails() {
+    const view = el('select', { onchange: reloadDetails });
+    const type = el('select', { onchange: reloadDetails });
+    // The empty value stands for the default type.
+    const types = isHost(urlState.service) ? ['', 'AAAA', 'HTTPS'] : ['', 'AAAA', 'SRV', 'HTTPS'];
+    const typeOptions = types.map(value => [value, value || 'A']);
+    options(type, typeOptions, urlState.serviceType);
+
+    const button = el('button', { type: 'button', onclick: explainOpenService }, 'Explain for one client');
+    const controls = el('div.controls', {}, el('label', {}, 'Client', view), el('label', {}, 'Type', type), button);
+    const body = el('div.scope', {}, el('p.hint', {}, 'Loading'));
+    return { view, type, body, node: el('div.detail', {}, controls, body), signature: '' };
+}
+
+/** Requests the explanation for the view and the type that the user has selected. */
+function reloadDetails() {
+    updateUrl({ serviceView: details.view.value, serviceType: details.type.value });
+    explanationPoller.run();
+}
+
+/** Copies the query of the open service into the explain form, and submits it. */
+function explainOpenService() {
+    const { service, serviceView, serviceType } = urlState;
+    updateUrl({ name: fullName(service), view: serviceView, type: serviceType, client: '', subnet: '' }, true);
+    fillInputs();
+    explainFromForm(true);
 }
 
 const explanationPoller = new Poller(REFRESH_INTERVALS.explanation, async signal => {
@@ -1026,9 +1103,10 @@ const explanationPoller = new Poller(REFRESH_INTERVALS.explanation, async signal
         if (!(error instanceof RequestRejected)) throw error;
         result = error.message;
     }
+
     attachDetails();
     if (!details || urlState.service !== key) return;
-    const summary = [...(services?.services ?? []), services?.pinned].find(service => service && isOpen(service));
+    const summary = openSummary();
     const signature = JSON.stringify([result, summary]);
     const selection = getSelection();
     // An update would clear the user's text selection.
@@ -1046,130 +1124,98 @@ const MISSING_SERVICE = {
     NXDOMAIN: 'none: the name does not exist in this view',
     SERVFAIL: 'unknown: a cluster that may have it is not synced',
 };
-const CANDIDATE_COLUMNS = ['Cluster', 'Band', 'Distance', 'Weight', 'Shed', 'Ready', 'Addresses', 'Reason'];
+const CANDIDATE_COLUMNS = ['Cluster', 'Band', 'Distance', 'Weight', 'Load', 'Shed', 'Ready', 'Addresses', 'Reason'];
+const HEALTH_COLUMNS = ['Address', 'Cluster', 'Verdict', 'Probe', 'Votes'];
 
 /** Creates the nodes of an explanation. `summary` is the service in the list, which has the loads, or `null`. */
 function explanationNodes(explanation, summary) {
-    const nodes = [];
     const { question, location, service, answer } = explanation;
-    nodes.push(
-        pairs([
-            ['Question', `${question.name} ${question.type}`],
-            ['View', `${explanation.view} (${explanation.viewReason})`],
-            ['Location', location ? locationText(location) : null],
-            ['Latency', explanation.latency],
-            ['Zone', explanation.zone ?? 'none: no zone of this server contains the name'],
-            [
-                service?.host ? 'Host name' : 'Service',
-                service
-                    ? `${service.name}, ${service.families.join(' and ') || 'no address'}, TTL ${service.ttl} s`
-                    : answer.rcode === 'NXDOMAIN' && explanation.unexported?.length
-                      ? 'none: no cluster exports it'
-                      : MISSING_SERVICE[answer.rcode],
-            ],
-        ]),
-    );
-    for (const { cluster, reason } of explanation.unexported ?? []) nodes.push(el('p', {}, badge('notExported'), ` ${cluster}: ${reason}`));
-    for (const omission of explanation.omissions ?? []) nodes.push(el('p', {}, badge('withheld', 'omitted'), ` ${omission}`));
-    for (const note of explanation.notes ?? []) nodes.push(el('p.note', {}, note));
+    const overview = pairs([
+        ['Question', `${question.name} ${question.type}`],
+        ['View', `${explanation.view} (${explanation.viewReason})`],
+        ['Location', location ? locationText(location) : null],
+        ['Latency', explanation.latency],
+        ['Zone', explanation.zone ?? 'none: no zone of this server contains the name'],
+        [service?.host ? 'Host name' : 'Service', serviceText(explanation)],
+    ]);
+    return [overview, ...remarkNodes(explanation), ...(service ? serviceNodes(service, summary) : []), ...answerNodes(answer)];
+}
+
+/** Describes the service of an explanation, or says why there is none. Returns `undefined` for an answer from the zone file. */
+function serviceText({ service, answer, unexported }) {
+    if (service) return `${service.name}, ${service.families.join(' and ') || 'no address'}, TTL ${service.ttl} s`;
+    if (answer.rcode === 'NXDOMAIN' && unexported?.length) return 'none: no cluster exports it';
+    return MISSING_SERVICE[answer.rcode];
+}
+
+/** Creates a paragraph for each reason why the answer may be incomplete or out of date. */
+function remarkNodes({ service, unexported, omissions, notes }) {
+    const nodes = [];
+    for (const { cluster, reason } of unexported ?? []) nodes.push(el('p', {}, badge('notExported'), ` ${cluster}: ${reason}`));
+    for (const omission of omissions ?? []) nodes.push(el('p', {}, badge('withheld', 'omitted'), ` ${omission}`));
+    for (const note of notes ?? []) nodes.push(el('p.note', {}, note));
     for (const { cluster, contactAgeSeconds, unresponsive, snapshotTime, linkProblem } of service?.contacts ?? []) {
         if (linkProblem) nodes.push(el('p.note', {}, `${cluster}: cannot read its peer: ${linkProblem}`));
         if (snapshotTime) nodes.push(el('p', {}, badge('fromSnapshot'), ` ${cluster}: data of `, time(snapshotTime)));
         else if (unresponsive) nodes.push(el('p', {}, badge('unresponsive'), ` ${cluster}: last contact ${age(contactAgeSeconds)} ago`));
     }
-    const routed = service?.candidates.filter(candidate => candidate.origin) ?? [];
-    if (routed.length) {
-        nodes.push(
-            el('h4', {}, 'Objects'),
-            el(
-                'ul.loads',
-                {},
-                routed.map(candidate => el('li', {}, originText(candidate))),
-            ),
-        );
-    }
-    if (service?.loads?.length) {
-        nodes.push(
-            el('h4', {}, 'Published load'),
-            el(
-                'ul.loads',
-                {},
-                service.loads.map(load => el('li', {}, loadText(load))),
-            ),
-        );
-    }
-    if (service?.directives?.length) {
-        nodes.push(
-            el('h4', {}, 'Directives'),
-            el(
-                'ul.directives',
-                {},
-                service.directives.map(directive => el('li', {}, directiveText(directive))),
-            ),
-        );
-    }
-    if (service) {
-        const hasReturned = service.candidates.some(candidate => returnedOf(candidate).length);
-        const caption = `Candidates in order${hasReturned ? '; addresses with * are in this answer' : ''}`;
-        const backends = (summary?.clusters ?? []).filter(backend => backend.load !== null);
-        const loads = new Map(backends.map(backend => [backend.cluster, backend.load]));
-        const columns = loads.size ? [...CANDIDATE_COLUMNS.slice(0, 4), 'Load', ...CANDIDATE_COLUMNS.slice(4)] : CANDIDATE_COLUMNS;
-        const rows = service.candidates.map(candidate => {
-            const shed = `${candidate.shedPercent} %`;
-            const cells = [
-                el('strong', {}, candidate.cluster),
-                candidate.band === null ? 'none' : String(candidate.band),
-                distanceText(candidate),
-                String(candidate.weight),
-                candidate.overloaded ? [shed, ' ', badge('overloaded')] : shed,
-                candidate.ready ? 'yes' : badge('notReady', 'no'),
-                targetsOf(candidate).length
-                    ? el(
-                          'ul',
-                          {},
-                          targetsOf(candidate).map(target => targetItem(target, returnedOf(candidate).includes(target))),
-                      )
-                    : null,
-                candidate.reason,
-            ];
-            if (loads.size) cells.splice(4, 0, loadCell(loads.get(candidate.cluster)));
-            return cells;
-        });
-        if (rows.length) nodes.push(table(caption, columns, rows));
-        else nodes.push(el('p', {}, 'No cluster has the service in this view.'));
-    }
-    if (service?.health?.length) {
-        nodes.push(
-            el('h4', {}, 'Health'),
-            table(
-                'Probed addresses',
-                ['Address', 'Cluster', 'Verdict', 'Probe', 'Votes'],
-                service.health.map(({ address, cluster, health, effect, probe, votes }) => [
-                    address,
-                    cluster,
-                    [badge(health === 'up' ? 'healthy' : health, health), effect ? el('small', {}, effect) : null],
-                    probe,
-                    votes.length
-                        ? el(
-                              'ul',
-                              {},
-                              votes.map(vote => el('li', {}, voteText(vote))),
-                          )
-                        : 'none',
-                ]),
-            ),
-        );
-    }
-    const flags = [answer.rcode, answer.authoritative ? 'authoritative' : null, answer.truncated ? 'truncated' : null].filter(Boolean);
-    nodes.push(el('h4', {}, `Answer: ${flags.join(', ')}`));
-    const records = [
-        ['', answer.answers],
-        ['authority', answer.authority],
-        ['additional', answer.additional],
-    ]
-        .filter(([, list]) => list.length)
-        .flatMap(([title, list]) => [...(title ? [`; ${title}`] : []), ...list]);
-    if (records.length) nodes.push(el('pre', { tabindex: '0', role: 'group', 'aria-label': 'Records of the answer' }, records.join('\n')));
+    return nodes;
+}
+
+/** Creates the sections about the objects, loads, directives, candidates and probes of a service. */
+function serviceNodes(service, summary) {
+    const { candidates, loads, directives, health } = service;
+    const nodes = [];
+    const routed = candidates.filter(candidate => candidate.origin);
+    if (routed.length) nodes.push(el('h4', {}, 'Objects'), bulletList('ul.loads', routed.map(originText)));
+    if (loads?.length) nodes.push(el('h4', {}, 'Published load'), bulletList('ul.loads', loads.map(loadText)));
+    if (directives?.length) nodes.push(el('h4', {}, 'Directives'), bulletList('ul.directives', directives.map(directiveText)));
+    nodes.push(candidates.length ? candidateTable(candidates, summary) : el('p', {}, 'No cluster has the service in this view.'));
+    if (health?.length) nodes.push(el('h4', {}, 'Health'), table('Probed addresses', HEALTH_COLUMNS, health.map(healthCells)));
+    return nodes;
+}
+
+function candidateTable(candidates, summary) {
+    const hasReturned = candidates.some(candidate => returnedOf(candidate).length);
+    const caption = `Candidates in order${hasReturned ? '; addresses with * are in this answer' : ''}`;
+    const backends = (summary?.clusters ?? []).filter(backend => backend.load !== null);
+    const loads = new Map(backends.map(backend => [backend.cluster, backend.load]));
+    const rows = candidates.map(candidate => candidateCells(candidate, loads.get(candidate.cluster)));
+    return table(caption, CANDIDATE_COLUMNS, rows);
+}
+
+function candidateCells(candidate, load) {
+    const shed = `${candidate.shedPercent} %`;
+    const returned = returnedOf(candidate);
+    const targets = targetsOf(candidate).map(target => targetItem(target, returned.includes(target)));
+    return [
+        el('strong', {}, candidate.cluster),
+        candidate.band === null ? 'none' : String(candidate.band),
+        distanceText(candidate),
+        String(candidate.weight),
+        loadCell(load),
+        candidate.overloaded ? [shed, ' ', badge('overloaded')] : shed,
+        candidate.ready ? 'yes' : badge('notReady', 'no'),
+        targets.length ? el('ul', {}, targets) : null,
+        candidate.reason,
+    ];
+}
+
+function healthCells({ address, cluster, health, effect, probe, votes }) {
+    const verdict = [badge(health === 'up' ? 'healthy' : health, health), effect ? el('small', {}, effect) : null];
+    return [address, cluster, verdict, probe, votes.length ? bulletList('ul', votes.map(voteText)) : 'none'];
+}
+
+function answerNodes(answer) {
+    const flags = [answer.rcode];
+    if (answer.authoritative) flags.push('authoritative');
+    if (answer.truncated) flags.push('truncated');
+    const nodes = [el('h4', {}, `Answer: ${flags.join(', ')}`)];
+
+    const lines = [...answer.answers];
+    if (answer.authority.length) lines.push('; authority', ...answer.authority);
+    if (answer.additional.length) lines.push('; additional', ...answer.additional);
+    if (lines.length) nodes.push(el('pre', { tabindex: '0', role: 'group', 'aria-label': 'Records of the answer' }, lines.join('\n')));
     return nodes;
 }
 
@@ -1178,8 +1224,10 @@ const targetsOf = candidate => (candidate.aliases?.length ? candidate.aliases : 
 const returnedOf = candidate => [...candidate.returned, ...(candidate.returnedAliases ?? [])];
 
 function targetItem(target, isReturned) {
-    const classes = ['li', ...(isReturned ? ['returned'] : []), ...(target.length < 20 ? ['short'] : [])];
-    return el(classes.join('.'), {}, isReturned ? `${target}*` : target);
+    const node = el('li', {}, isReturned ? `${target}*` : target);
+    if (isReturned) node.classList.add('returned');
+    if (target.length < 20) node.classList.add('short');
+    return node;
 }
 
 function regionText({ region, latitude, longitude }) {
@@ -1291,7 +1339,7 @@ const changesPoller = new Poller(REFRESH_INTERVALS.changes, async signal => {
     lastChange = response.last;
     showChanges();
     if (!isNew) return;
-    [trafficPoller, servicesPoller, explanationPoller, formPoller].forEach(poller => poller.soon());
+    for (const poller of [trafficPoller, servicesPoller, explanationPoller, formPoller]) poller.soon();
     if (response.changes.length === 1) announce(`Change: ${changeText(response.changes[0])}`);
     else if (response.changes.length) announce(`${plural(response.changes.length, 'change')}; the last: ${changeText(response.changes.at(-1))}`);
 });
@@ -1306,22 +1354,17 @@ const changeText = change => [change.cluster, change.service, change.text].filte
 function showChanges() {
     const newest = changes.slice(-changesShown).reverse();
     $('no-changes').hidden = changes.length > 0;
-    syncChildren(
-        $('change-list'),
-        newest,
-        change => String(change.number),
-        change =>
-            el(
-                change.isNew ? 'li.new' : 'li',
-                {},
-                el('span.when', {}, time(change.time), ` ${CHANGE_KINDS[change.kind] ?? change.kind} `),
-                change.cluster ? el('strong', {}, `${change.cluster} `) : null,
-                change.service ? el('button.plain', { type: 'button', onclick: () => openService(change.service) }, change.service) : null,
-                change.service ? ' ' : null,
-                change.text,
-            ),
-    );
+    syncChildren($('change-list'), newest, change => String(change.number), changeItem);
     $('more-changes').hidden = changes.length <= changesShown;
+}
+
+function changeItem(change) {
+    const when = el('span.when', {}, time(change.time), ` ${CHANGE_KINDS[change.kind] ?? change.kind} `);
+    const node = el(change.isNew ? 'li.new' : 'li', {}, when);
+    if (change.cluster) node.append(el('strong', {}, `${change.cluster} `));
+    if (change.service) node.append(el('button.plain', { type: 'button', onclick: () => openService(change.service) }, change.service), ' ');
+    node.append(change.text);
+    return node;
 }
 
 /** Opens a service and moves the focus to it. */
@@ -1330,13 +1373,14 @@ function openService(key) {
         updateUrl({ service: key, serviceView: '', serviceType: '' }, true);
         showOpenService();
     }
-    const focus = () => {
-        const button = rowOf(key)?.querySelector('button');
-        button?.scrollIntoView({ block: 'center' });
-        button?.focus({ preventScroll: true });
-    };
-    if (rowOf(key)) focus();
-    else servicesPoller.run().then(focus);
+    if (rowOf(key)) focusService(key);
+    else servicesPoller.run().then(() => focusService(key));
+}
+
+function focusService(key) {
+    const button = rowOf(key)?.querySelector('button');
+    button?.scrollIntoView({ block: 'center' });
+    button?.focus({ preventScroll: true });
 }
 
 // ---- user input
@@ -1353,24 +1397,30 @@ function focusSection(id) {
     $(`${id}-title`).focus({ preventScroll: true });
 }
 
+/** Copies the state in the URL into the forms. */
 function fillInputs() {
     $('search').value = urlState.search;
-    for (const [id, key] of [
-        ['nameState', 'nameState'],
-        ['state', 'state'],
-        ['cluster', 'cluster'],
-        ['q-view', 'view'],
-    ]) {
-        if (![...$(id).options].some(option => option.value === urlState[key])) $(id).append(el('option', { value: urlState[key] }, urlState[key]));
-        $(id).value = urlState[key];
-    }
-    for (const [id, key] of [
-        ['q-name', 'name'],
-        ['q-type', 'type'],
-        ['q-client', 'client'],
-        ['q-subnet', 'subnet'],
-    ])
-        $(id).value = urlState[key];
+    selectOption($('nameState'), urlState.nameState);
+    selectOption($('state'), urlState.state);
+    selectOption($('cluster'), urlState.cluster);
+    selectOption($('q-view'), urlState.view);
+    $('q-name').value = urlState.name;
+    $('q-type').value = urlState.type;
+    $('q-client').value = urlState.client;
+    $('q-subnet').value = urlState.subnet;
+}
+
+/** Selects an option, and adds it first if it is missing. */
+function selectOption(select, value) {
+    if (![...select.options].some(option => option.value === value)) select.append(el('option', { value }, value));
+    select.value = value;
+}
+
+/** Moves the start of the list by `step` services. */
+function turnPage(step) {
+    const offset = Math.max(0, Number(urlState.offset) + step);
+    updateUrl({ offset: offset ? String(offset) : '' }, true);
+    servicesPoller.run().then(() => focusSection('services'));
 }
 
 let searchTimer = null;
@@ -1394,15 +1444,8 @@ $('filter').addEventListener('reset', event => {
     fillInputs();
     servicesPoller.run();
 });
-for (const [id, step] of [
-    ['previous', -PAGE_SIZE],
-    ['next', PAGE_SIZE],
-]) {
-    $(id).addEventListener('click', () => {
-        updateUrl({ offset: String(Math.max(0, Number(urlState.offset) + step) || '') }, true);
-        servicesPoller.run().then(() => focusSection('services'));
-    });
-}
+$('previous').addEventListener('click', () => turnPage(-PAGE_SIZE));
+$('next').addEventListener('click', () => turnPage(PAGE_SIZE));
 $('question').addEventListener('submit', event => {
     event.preventDefault();
     updateUrl(
@@ -1467,9 +1510,11 @@ try {
 } catch {
     // Storage may be disabled. The choice is then lost with the page.
 }
-const applyTheme = () => {
+
+function applyTheme() {
     document.documentElement.dataset.theme = theme.value;
-};
+}
+
 theme.addEventListener('change', () => {
     applyTheme();
     try {
@@ -1482,19 +1527,24 @@ applyTheme();
 
 // ---- start
 
-$('legend').append(
-    ...Object.entries(STATES).flatMap(([state, [name, meaning]]) => [el('dt', {}, badge(state, name)), el('dd', {}, meaning)]),
-);
+for (const [state, [name, meaning]] of Object.entries(STATES)) $('legend').append(el('dt', {}, badge(state, name)), el('dd', {}, meaning));
 fillInputs();
 new ResizeObserver(drawMap).observe($('map'));
 
 const pollers = [statusPoller, changesPoller, trafficPoller, servicesPoller, explanationPoller, formPoller];
-const tick = () => {
+
+/** Runs the pollers that are due. */
+function tick() {
     if (document.visibilityState !== 'visible') return;
-    // During an outage, one request is enough to notice its end.
-    (connection.lostSince ? [statusPoller] : pollers).forEach(poller => poller.tick());
-    if (connection.lostSince) showConnection();
-};
+    if (connection.lostSince) {
+        // During an outage, one request is enough to notice its end.
+        statusPoller.tick();
+        showConnection();
+    } else {
+        for (const poller of pollers) poller.tick();
+    }
+}
+
 document.addEventListener('visibilitychange', tick);
 setInterval(tick, 250);
 statusPoller.run().then(() => {
