@@ -10,7 +10,31 @@ use base64::engine::general_purpose::STANDARD;
 use ring::digest::{SHA256, digest};
 
 const STYLE: &str = include_str!("page/page.css");
-const SCRIPT: &str = include_str!("page/page.js");
+
+/// Script of the page, joined from one file for each topic. The files share one scope. A file's top-level statements can
+/// use the constants and classes of earlier files only, so `start.js` is last.
+const SCRIPT: &str = concat!(
+    "'use strict';\n",
+    include_str!("page/script/dom.js"),
+    include_str!("page/script/format.js"),
+    include_str!("page/script/states.js"),
+    include_str!("page/script/announcements.js"),
+    include_str!("page/script/url.js"),
+    include_str!("page/script/requests.js"),
+    include_str!("page/script/status.js"),
+    include_str!("page/script/zones.js"),
+    include_str!("page/script/federation.js"),
+    include_str!("page/script/traffic.js"),
+    include_str!("page/script/map.js"),
+    include_str!("page/script/services.js"),
+    include_str!("page/script/service_details.js"),
+    include_str!("page/script/explanation.js"),
+    include_str!("page/script/explain_form.js"),
+    include_str!("page/script/changes.js"),
+    include_str!("page/script/input.js"),
+    include_str!("page/script/theme.js"),
+    include_str!("page/script/start.js"),
+);
 
 /// Three pieces of the status page's HTML: before the inline CSS, between the CSS and the script, and after the script.
 ///
