@@ -84,7 +84,7 @@ zones:
     #     therefore contains only the first selected cluster: its host name, or its addresses if it has no
     #     host name. SRV targets are the host names. Clients inside a cluster still get its own clusterIP.
     #     Only possible with the schemas federation and hosts.
-    hostnames: addresses
+    loadBalancerNames: addresses
     # Domain of the routes' host names, if other name servers have it (docs/hosts.md). With example.com, the host name
     # shop.example.com is served as shop.<zone>, and needs a CNAME record to that name. In claims and services, the
     # domain then takes the place of the zone. Only with the schema hosts. Default: none.
@@ -141,7 +141,7 @@ zones:
         clients: null
         returnAfter: 0
         spare: 0
-        hostnames: addresses
+        loadBalancerNames: addresses
         # Addresses of one load balancer in front of all clusters. They replace the external addresses of each
         # cluster. Up to 100. Default: none.
         addresses: []
@@ -222,7 +222,7 @@ clusters:
     # Globally routable ranges that contain addresses of this cluster's load balancers. Other globally
     # routable addresses are not published. Up to 256 CIDRs, or `all`. Default: null, which means that all
     # are published.
-    globalIngressCidrs: null
+    allowedPublicCidrs: null
     # Services that are federated. Default: loadBalancer.
     #   loadBalancer: Services of type LoadBalancer.
     #   annotated: Services with the annotation signpost.dev/export: "true".
@@ -517,7 +517,7 @@ clusterSecrets:
   # Required. Namespaces that registered clusters may export: 1 to 1024, or `all`.
   namespaces: [my-namespace]
   # Required. Globally routable ranges that contain addresses of their load balancers: up to 256 CIDRs, or `all`.
-  globalIngressCidrs: [104.196.0.0/14]
+  allowedPublicCidrs: [104.196.0.0/14]
   # These keys have the same range and default as in `clusters`, but `export: none` is not possible.
   ingressCidrs: []
   insideIngressCidrs: []

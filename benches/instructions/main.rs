@@ -135,7 +135,7 @@ fn start_server(with_location: bool) -> TestServer {
                 max_answers: zone.max_answers,
                 external_mode: zone.external_mode,
                 internal_mode: zone.internal_mode,
-                hostnames: zone.hostnames,
+                load_balancer_names: zone.load_balancer_names,
                 order,
                 clients: None,
                 return_after: zone.return_after,

@@ -20,7 +20,7 @@ zones:
     order: &order [a, [b], {any: 1}]
     clients: &clients [{continents: [a], countries: [a], regions: [a], cidrs: [a], order: *order}]
     services: [{order: *order, clients: *clients}]
-clusters: [{name: a, addresses: [a], kubeconfig: a, namespaces: [a], globalIngressCidrs: [a], peer: {keys: [a]}}]
+clusters: [{name: a, addresses: [a], kubeconfig: a, namespaces: [a], allowedPublicCidrs: [a], peer: {keys: [a]}}]
 peering: {key: a, kubeconfig: a}
 listeners: [{addresses: [a], view: {internal: a}, xdp: {interface: a}, tls: {key: a}}]
 limits: {udpWorkers: 1}

@@ -507,7 +507,7 @@ federations:
       - {case: a GRPCRoute gets a call instead, query: grpc A, answer: "grpc 30 A 104.16.1.1\ngrpc 30 A 104.16.2.1", probe: grpc route=grpc.health.v1.Health host=grpc.example.com port=80}
 
   - federation: Services
-    zone: "hostnames: cname"
+    zone: "loadBalancerNames: cname"
     clusters:
       - name: a
         applications:

@@ -1,11 +1,11 @@
 # docs/traffic.md, "One global address". tests/daemon/explain.rs checks the cases in which the annotation is ignored.
 federations:
   - federation: Services behind a global load balancer
-    zone: "hostnames: cname, services: [{name: configured, namespace: n, addresses: [9.9.9.9]}]"
+    zone: "loadBalancerNames: cname, services: [{name: configured, namespace: n, addresses: [9.9.9.9]}]"
     records: "vip A 8.8.9.7"
     clusters:
       - name: c1
-        config: "region: us, export: annotated, globalIngressCidrs: [8.8.0.0/16]"
+        config: "region: us, export: annotated, allowedPublicCidrs: [8.8.0.0/16]"
         manifests: |
           {apiVersion: v1, kind: Service, metadata: {name: web, namespace: n, annotations: {signpost.dev/export: 'true', signpost.dev/address: 8.8.9.1}}, spec: {clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}}
           ---
@@ -49,7 +49,7 @@ federations:
 
   - federation: host names behind a global load balancer
     schema: hosts
-    zone: "hostnames: cname"
+    zone: "loadBalancerNames: cname"
     clusters:
       - name: config
         applications:

@@ -257,7 +257,7 @@ federations:
   - federation: addresses of insideIngressCidrs
     clusters:
       - name: c1
-        config: "ingressCidrs: [10.20.0.0/16], insideIngressCidrs: [10.20.9.0/24, 192.168.0.0/16], globalIngressCidrs: [8.8.1.0/24]"
+        config: "ingressCidrs: [10.20.0.0/16], insideIngressCidrs: [10.20.9.0/24, 192.168.0.0/16], allowedPublicCidrs: [8.8.1.0/24]"
         manifests: |
           {apiVersion: v1, kind: Service, metadata: {name: s, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: 10.20.0.1}, {ip: 10.20.9.1}, {ip: 192.168.0.1}, {ip: 8.8.1.1}, {ip: 8.8.2.1}]}}}
           ---
@@ -265,18 +265,18 @@ federations:
           ---
           {apiVersion: v1, kind: Service, metadata: {name: foreign, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.3, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: 8.8.2.3}]}}}
       - name: c2
-        config: "globalIngressCidrs: []"
+        config: "allowedPublicCidrs: []"
         manifests: |
           {apiVersion: v1, kind: Service, metadata: {name: hidden, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.2, ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: 8.8.9.2}]}}}
     cases:
-      - {case: external clients get addresses in ingressCidrs and globalIngressCidrs, query: s.n A, answer: "s.n 30 A 10.20.0.1\ns.n 30 A 8.8.1.1"}
+      - {case: external clients get addresses in ingressCidrs and allowedPublicCidrs, query: s.n A, answer: "s.n 30 A 10.20.0.1\ns.n 30 A 8.8.1.1"}
       - {case: clients in other clusters also get addresses in insideIngressCidrs, query: s.n A, view: c2, answer: "s.n 30 A 10.20.0.1\ns.n 30 A 10.20.9.1\ns.n 30 A 192.168.0.1\ns.n 30 A 8.8.1.1"}
       - {case: clients inside the cluster get the clusterIP alone, query: s.n A, view: c1, answer: s.n 30 A 10.1.0.1}
       - {case: the name of a single backend for external clients, query: c1.s.n A, answer: "c1.s.n 30 A 10.20.0.1\nc1.s.n 30 A 8.8.1.1"}
       - {case: SRV contains one record per cluster, query: _http._tcp.s.n SRV, view: c2, answer: "_http._tcp.s.n 30 SRV 0 256 80 c1.s.n", additional: "c1.s.n 30 A 10.20.0.1\nc1.s.n 30 A 10.20.9.1\nc1.s.n 30 A 192.168.0.1\nc1.s.n 30 A 8.8.1.1"}
       - {case: a service with insideIngressCidrs addresses only has no address outside, query: hidden.n A, authority: "@ 5 SOA ns1 hostmaster 1 7200 900 1209600 30"}
       - {case: a service with insideIngressCidrs addresses only has them inside, query: hidden.n A, view: c2, answer: "hidden.n 30 A 10.2.0.2\n--\nhidden.n 30 A 192.168.0.2"}
-      - {case: global addresses outside globalIngressCidrs are hidden, query: foreign.n A, authority: "@ 5 SOA ns1 hostmaster 1 7200 900 1209600 30"}
+      - {case: global addresses outside allowedPublicCidrs are hidden, query: foreign.n A, authority: "@ 5 SOA ns1 hostmaster 1 7200 900 1209600 30"}
   - federation: maxAnswers below the number of addresses
     zone: "maxAnswers: 3"
     clusters:

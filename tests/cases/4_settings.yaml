@@ -45,7 +45,7 @@ federations:
       - {case: an annotated address applies before the load balancer has one, query: early.n A, answer: early.n 60 A 8.8.9.5}
 
   - federation: load balancers with host names, returned as CNAME records
-    zone: "hostnames: cname, externalMode: ordered, services: [{name: flat, namespace: n, hostnames: addresses}]"
+    zone: "loadBalancerNames: cname, externalMode: ordered, services: [{name: flat, namespace: n, loadBalancerNames: addresses}]"
     clusters:
       - name: c1
         config: "region: us, insideIngressCidrs: [10.20.0.0/16]"

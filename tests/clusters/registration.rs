@@ -106,7 +106,7 @@ fn setup(central: &Cluster, state: &Path) -> Setup {
         sync_wait: Duration::from_secs(10),
         sections: format!(
             "clusterSecrets: {{namespace: {NAMESPACE}, cluster: cluster-1, localServers: true, \
-             namespaces: [shop], globalIngressCidrs: all}}\n\
+             namespaces: [shop], allowedPublicCidrs: all}}\n\
              state: {{directory: '{}'}}\n\
              directives: true\n",
             state.display()

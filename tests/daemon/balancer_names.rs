@@ -21,7 +21,7 @@ fn demo_with_resolver(resolver: &DemoServer) -> Demo {
 fn answers_contain_hostnames_in_cname_mode() {
     let resolver = start_resolver("lb A 104.197.74.78\n");
     let demo = demo_with_resolver(&resolver);
-    demo.edit_config("    ttl: 180\n", "    ttl: 180\n    hostnames: cname\n    externalMode: ordered\n");
+    demo.edit_config("    ttl: 180\n", "    ttl: 180\n    loadBalancerNames: cname\n    externalMode: ordered\n");
     for (number, address) in (1..).zip(EXTERNAL) {
         let path = demo.manifest(number, "my-service.yaml");
         let manifest = fs::read_to_string(&path).expect("the demo has this file");

@@ -255,7 +255,7 @@ zones:
   - {name: example.com, schema: hosts, services: [{host: configured.example.com, addresses: [104.16.8.1]}]}
   - {name: clusterset.local, schema: mcs}
 clusters:
-  - {name: a, manifests: a, export: all, globalIngressCidrs: [104.16.0.0/16], insideIngressCidrs: [10.20.0.0/16]}
+  - {name: a, manifests: a, export: all, allowedPublicCidrs: [104.16.0.0/16], insideIngressCidrs: [10.20.0.0/16]}
   - {name: b, manifests: b}
 admin: off
 ";
@@ -286,7 +286,7 @@ const IGNORED_ADDRESSES: &str = r#"
   a:
     service: &ranges {metadata: {annotations: {signpost.dev/address: "104.16.9.1, 9.9.9.9"}}}
     route: *ranges
-  service: &range "9.9.9.9 is not published: it is not in the cluster's globalIngressCidrs"
+  service: &range "9.9.9.9 is not published: it is not in the cluster's allowedPublicCidrs"
   host: *range
 - name: unresolved
   a: {service: {metadata: {annotations: {signpost.dev/address: lb.example.invalid}}}}

@@ -342,7 +342,7 @@ fn a_peer_takes_no_name_range_or_ttl_beyond_its_limits() {
         setup.zone_settings += HOSTS_ZONE;
         setup.clusters[0].namespaces = vec!["shop".into()];
     });
-    reconfigure(&reader, "export: ", "globalIngressCidrs: [104.16.1.0/24], export: ");
+    reconfigure(&reader, "export: ", "allowedPublicCidrs: [104.16.1.0/24], export: ");
     expect_answer(&replica, "shop", "86400 IN A 104.17.0.1");
     expect_answer(&reader, "shop.example.com", "104.16.1.1");
     assert_eq!(answer(&reader, "shop"), Ok(format!("NOERROR web.shop.{ZONE}. 180 IN A 104.16.1.1;")));

@@ -147,7 +147,7 @@ fn latency_records_have_one_set_per_aws_region() {
 fn host_names_of_load_balancers_become_addresses() {
     let resolver = start_resolver("lb A 104.16.7.2\nlb A 104.16.7.1\n");
     let sections = format!("resolvers: ['{}']", loopback(resolver.ports.external));
-    for zone in ["", "hostnames: cname", "services: [{name: web, namespace: shop, hostnames: cname}]"] {
+    for zone in ["", "loadBalancerNames: cname", "services: [{name: web, namespace: shop, loadBalancerNames: cname}]"] {
         let sets = dry_run(zone, &sections, &[("", "", IP[0]), ("", "", "hostname: lb.elb.test")]);
         assert_eq!(sets, ["web.shop.z 30 A 104.16.1.1 104.16.7.1 104.16.7.2"], "{zone}");
     }

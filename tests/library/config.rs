@@ -266,7 +266,7 @@ fn all_keys_are_parsed() {
   - name: b.example
     file: z.zone
     services:
-      - {name: s, namespace: n, ttl: 9, maxAnswers: 2, externalMode: ordered, spare: 3, internalMode: nearest, hostnames: cname, addresses: [107.194.17.44, \"2600::1\"]}
+      - {name: s, namespace: n, ttl: 9, maxAnswers: 2, externalMode: ordered, spare: 3, internalMode: nearest, loadBalancerNames: cname, addresses: [107.194.17.44, \"2600::1\"]}
       - {name: t, namespace: n}
 clusters:
   - name: c1
@@ -277,14 +277,14 @@ clusters:
     clientCidrs: [10.1.0.0/16, \"fd00:1::/32\"]
     ingressCidrs: [192.168.7.0/24]
     insideIngressCidrs: [192.168.8.0/24, \"fd00:8::/32\"]
-    globalIngressCidrs: [104.16.0.0/13]
+    allowedPublicCidrs: [104.16.0.0/13]
     export: annotated
     namespaces: [shop, app]
     weight: 7
   - {name: c2, kubeconfig: {file: kubeconfig, context: two}, export: all}
   - {name: c3, inCluster: true, clientCidrs: [10.3.0.0/16]}
 clusterSecrets: {namespace: regs, cluster: c2, localServers: true, export: all, namespaces: [shop, app],
-  ingressCidrs: [10.9.0.0/16], insideIngressCidrs: [10.8.0.0/16], globalIngressCidrs: [], weight: 9}
+  ingressCidrs: [10.9.0.0/16], insideIngressCidrs: [10.8.0.0/16], allowedPublicCidrs: [], weight: 9}
 directives: true
 namespace: ops
 listeners:
@@ -321,7 +321,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
         max_answers: 2,
         external_mode: AnswerMode::Ordered,
         internal_mode: AnswerMode::Nearest { spare: 3 },
-        hostnames: BalancerNameMode::Cname,
+        load_balancer_names: BalancerNameMode::Cname,
         addresses: ["107.194.17.44", "2600::1"].map(|address| address.parse().unwrap()).into(),
     };
     assert_eq!(services[&key("s")], expected);
@@ -335,7 +335,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
         max_answers: 8,
         external_mode,
         internal_mode,
-        hostnames: BalancerNameMode::Addresses,
+        load_balancer_names: BalancerNameMode::Addresses,
         addresses: vec![],
     };
     assert_eq!(services[&key("t")], expected_default);
@@ -351,7 +351,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
     let ranges = IngressRanges {
         everywhere: vec![cidr("192.168.7.0/24")],
         inside_clusters: vec![cidr("192.168.8.0/24"), cidr("fd00:8::/32")],
-        global: Some(vec![cidr("104.16.0.0/13")]),
+        allowed_public: Some(vec![cidr("104.16.0.0/13")]),
     };
     assert_eq!(c1.ingress, ranges);
     assert_eq!(c2.ingress, IngressRanges::default());
@@ -375,7 +375,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
         ingress: IngressRanges {
             everywhere: vec![cidr("10.9.0.0/16")],
             inside_clusters: vec![cidr("10.8.0.0/16")],
-            global: Some(vec![]),
+            allowed_public: Some(vec![]),
         },
         weight: 9,
         directive_namespace: Some(label("ops")),

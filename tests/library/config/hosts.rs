@@ -7,7 +7,7 @@ use signpost_core::settings::{ClaimRule, Config, Namespaces};
 use super::{ConfigDirectory, expand};
 
 fn load(directory: &ConfigDirectory, zone_keys: &str) -> Config {
-    let secrets = "clusterSecrets: {namespace: n, cluster: the-hub, namespaces: all, globalIngressCidrs: all}";
+    let secrets = "clusterSecrets: {namespace: n, cluster: the-hub, namespaces: all, allowedPublicCidrs: all}";
     let zones = format!("zones: [{{name: a.example, file: z.zone, {zone_keys}}}]");
     directory.config(&expand(&format!("{zones}\n@hub\n@listeners\n{secrets}")))
 }

@@ -44,7 +44,7 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
     assert_eq!(unprobed.query_log, None);
     let registering = minimal(
         "health: {quorum: majority}\nclusterSecrets: {namespace: signpost-clusters, namespaces: [my-namespace], \
-         globalIngressCidrs: [104.196.0.0/14], cluster: cluster-2}",
+         allowedPublicCidrs: [104.196.0.0/14], cluster: cluster-2}",
     );
     assert_eq!((unprobed.health.as_ref(), &reference.health), (None, &probing.health));
     assert_eq!(unprobed.voters(), []);
@@ -63,7 +63,7 @@ listeners: [{{addresses: [\"127.0.0.1:8053\", \"[::1]:8053\"]}}]
         max_answers,
         external_mode,
         internal_mode,
-        hostnames: BalancerNameMode::Addresses,
+        load_balancer_names: BalancerNameMode::Addresses,
         addresses: vec![],
     };
     assert_eq!(**service, expected_default);

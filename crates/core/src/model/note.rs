@@ -433,7 +433,7 @@ fn missing_range(is_special_purpose: bool) -> &'static str {
     if is_special_purpose {
         "it is special-purpose (RFC 6890) and not in the cluster's ingressCidrs"
     } else {
-        "it is not in the cluster's globalIngressCidrs"
+        "it is not in the cluster's allowedPublicCidrs"
     }
 }
 

@@ -1,4 +1,4 @@
-//! Choice of one candidate: in a group with shares, or if load balancers have host names and the zone has `hostnames: cname`.
+//! Choice of one candidate: in a group with shares, or if load balancers have host names and the zone has `loadBalancerNames: cname`.
 //!
 //! A name with a CNAME record has no other data (RFC 1034 section 3.6.2). The name `S.N.Z` therefore stands
 //! for one candidate: the first in the usual order. It has a CNAME record if this candidate has a host name,

@@ -30,7 +30,7 @@ pub struct IngressRanges {
     /// range of `everywhere`, the range with the longest prefix decides.
     pub inside_clusters: Vec<IpNet>,
     /// Globally routable ranges whose addresses are published; `None`: all.
-    pub global: Option<Vec<IpNet>>,
+    pub allowed_public: Option<Vec<IpNet>>,
 }
 
 /// Clients to which the address of a load balancer is published.
@@ -43,13 +43,16 @@ pub enum Visibility {
 }
 
 impl IngressRanges {
-    /// Reads `ingressCidrs`, `insideIngressCidrs` and `globalIngressCidrs` of a cluster or of `clusterSecrets`.
+    /// Reads `ingressCidrs`, `insideIngressCidrs` and `allowedPublicCidrs` of a cluster or of `clusterSecrets`.
     pub(super) fn read(at: &Key<'_>) -> IngressRanges {
         let mut declared = HashMap::new();
         IngressRanges {
             everywhere: read_special_cidrs(&at.key("ingressCidrs"), &mut declared),
             inside_clusters: read_special_cidrs(&at.key("insideIngressCidrs"), &mut declared),
-            global: at.key("globalIngressCidrs").unless_all().map(|at| at.values(MAX_CIDRS, "CIDRs", global_cidr)),
+            allowed_public: at
+                .key("allowedPublicCidrs")
+                .unless_all()
+                .map(|at| at.values(MAX_CIDRS, "CIDRs", global_cidr)),
         }
     }
 
@@ -72,7 +75,7 @@ impl IngressRanges {
     /// Returns the clients to which the configured ranges publish `address`.
     pub fn visibility(&self, address: IpAddr) -> Visibility {
         if !is_special_purpose(address) {
-            return match &self.global {
+            return match &self.allowed_public {
                 Some(ranges) if longest_prefix(ranges, address).is_none() => Visibility::Nowhere,
                 Some(_) | None => Visibility::Everywhere,
             };
@@ -87,7 +90,7 @@ impl IngressRanges {
     /// Reports whether `address` is in any range configured for this cluster's load balancers. This serves to detect a
     /// cluster that reports an address from the ranges of another cluster.
     pub fn contains(&self, address: IpAddr) -> bool {
-        let lists = [Some(&self.everywhere), Some(&self.inside_clusters), self.global.as_ref()];
+        let lists = [Some(&self.everywhere), Some(&self.inside_clusters), self.allowed_public.as_ref()];
         lists.into_iter().flatten().any(|ranges| longest_prefix(ranges, address).is_some())
     }
 }
@@ -173,10 +176,10 @@ mod tests {
         let ranges = IngressRanges {
             everywhere: list(&["10.0.0.0/8", "10.1.2.0/24", "fd00:1::/32"]),
             inside_clusters: list(&["10.1.0.0/16", "172.16.0.0/12"]),
-            global: None,
+            allowed_public: None,
         };
-        let some = IngressRanges { global: Some(list(&["104.16.0.0/13", "2600::/32"])), ..ranges.clone() };
-        let none = IngressRanges { global: Some(Vec::new()), ..IngressRanges::default() };
+        let some = IngressRanges { allowed_public: Some(list(&["104.16.0.0/13", "2600::/32"])), ..ranges.clone() };
+        let none = IngressRanges { allowed_public: Some(Vec::new()), ..IngressRanges::default() };
         use Visibility::{Everywhere, InsideClusters, Nowhere};
         for (address, expected) in [
             ("10.2.0.1", [Everywhere, Everywhere, Nowhere]),

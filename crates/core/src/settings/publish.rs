@@ -64,9 +64,9 @@ impl Config {
             cluster.is_shared = false;
         }
         for zone in &mut self.zones {
-            zone.hostnames = BalancerNameMode::Addresses;
+            zone.load_balancer_names = BalancerNameMode::Addresses;
             for service in zone.services.values_mut() {
-                service.hostnames = BalancerNameMode::Addresses;
+                service.load_balancer_names = BalancerNameMode::Addresses;
             }
         }
         self

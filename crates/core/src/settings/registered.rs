@@ -96,7 +96,7 @@ impl ClusterSecrets {
         let required_lists = [
             ("namespaces", "the namespaces that registered clusters may export, as in `[shop]`"),
             (
-                "globalIngressCidrs",
+                "allowedPublicCidrs",
                 "the globally routable ranges of the registered clusters' load balancers, as in `[104.16.0.0/13]`",
             ),
         ];

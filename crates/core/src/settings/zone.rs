@@ -49,7 +49,7 @@ pub struct ZoneConfig {
     /// Selection of addresses (all, the nearest, or one) in answers to clients inside a cluster.
     pub internal_mode: AnswerMode,
     pub families: FamilyRule,
-    pub hostnames: BalancerNameMode,
+    pub load_balancer_names: BalancerNameMode,
     /// Groups of clusters to which traffic goes; `None`: all clusters are one group.
     pub order: Option<TrafficOrder>,
     /// Other orders for some clients. The first entry that matches applies.
@@ -102,7 +102,7 @@ pub struct ServiceConfig {
     pub max_answers: u8,
     pub external_mode: AnswerMode,
     pub internal_mode: AnswerMode,
-    pub hostnames: BalancerNameMode,
+    pub load_balancer_names: BalancerNameMode,
     /// Order that replaces that of the zone.
     pub order: Option<TrafficOrder>,
     /// Entries that replace those of the zone.
@@ -286,7 +286,8 @@ impl ZoneConfig {
                 .key("families")
                 .word(&[("common", FamilyRule::Common), ("any", FamilyRule::Any)])
                 .unwrap_or(families),
-            hostnames: BalancerNameMode::read(&at.key("hostnames"), schema).unwrap_or(BalancerNameMode::Addresses),
+            load_balancer_names: BalancerNameMode::read(&at.key("loadBalancerNames"), schema)
+                .unwrap_or(BalancerNameMode::Addresses),
             order: TrafficOrder::read(&at.key("order"), clusters),
             clients: ClientRule::read_all(&at.key("clients"), clusters).unwrap_or_default(),
             return_after: read_return_after(at).unwrap_or_default(),
@@ -362,7 +363,8 @@ impl ZoneConfig {
                 max_answers: at.key("maxAnswers").number(1..=255, "addresses").unwrap_or(self.max_answers),
                 external_mode: modes.external,
                 internal_mode: modes.internal,
-                hostnames: BalancerNameMode::read(&at.key("hostnames"), self.schema).unwrap_or(self.hostnames),
+                load_balancer_names: BalancerNameMode::read(&at.key("loadBalancerNames"), self.schema)
+                    .unwrap_or(self.load_balancer_names),
                 order: TrafficOrder::read(&at.key("order"), clusters),
                 clients: ClientRule::read_all(&at.key("clients"), clusters),
                 return_after: read_return_after(at).unwrap_or(self.return_after),

@@ -72,7 +72,7 @@ pub(super) struct Compiler {
 /// Inputs that are the same for all backends of a service in one zone.
 struct BackendRules<'a> {
     clusters: &'a [ClusterConfig],
-    hostnames: settings::BalancerNameMode,
+    load_balancer_names: settings::BalancerNameMode,
     /// Addresses of a global load balancer, which replace the ingress addresses of all clusters.
     replacement: &'a [IpAddr],
     order: Option<&'a TrafficOrder>,
@@ -276,17 +276,18 @@ impl Compiler {
         names.check_ports(service);
         names.check_wildcard();
 
-        let hostnames = match service_config {
+        let load_balancer_names = match service_config {
             // A name with a CNAME record has no other data.
             _ if names.has_static_records() => settings::BalancerNameMode::Addresses,
-            Some(service_config) => service_config.hostnames,
-            None => names.zone.policy.hostnames,
+            Some(service_config) => service_config.load_balancer_names,
+            None => names.zone.policy.load_balancer_names,
         };
-        let settings = settings(service, &names.zone.policy, service_config, hostnames);
+        let settings = settings(service, &names.zone.policy, service_config, load_balancer_names);
         let replacement = service_config.map_or(&[][..], |service_config| &service_config.addresses);
         let client_rules = zone.clients_of(&service.key);
         let backends = &service.backends;
-        let rules = BackendRules { clusters, hostnames, replacement, order, client_rules, overrides, backends };
+        let rules =
+            BackendRules { clusters, load_balancer_names, replacement, order, client_rules, overrides, backends };
 
         // The backends are either those selected for each view, or all of the service.
         let selected = rules.select_by_view();
@@ -368,7 +369,7 @@ impl Compiler {
         names: &mut NameChecker<'_>,
         totals: &mut RecordTotals,
     ) {
-        let BackendRules { clusters, hostnames, overrides, .. } = *rules;
+        let BackendRules { clusters, load_balancer_names, overrides, .. } = *rules;
         let cluster = &clusters[backend.cluster.index()];
         // A maintenance page is not behind the global load balancer.
         let replacement = if cluster.source.has_addresses() { &[] } else { rules.replacement };
@@ -376,7 +377,7 @@ impl Compiler {
         names.notes.extend(self.ingress.undeclared_notes(backend.cluster));
         let needs_address = backend.exposure == Exposure::LoadBalancer && replacement.is_empty();
         let lacks_address = needs_address && clients != ClientGroup::Internal && self.ingress.external.is_empty();
-        if lacks_address && let Some(note) = self.ingress.no_external_address(backend, hostnames) {
+        if lacks_address && let Some(note) = self.ingress.no_external_address(backend, load_balancer_names) {
             names.notes.push(note);
         }
 
@@ -408,7 +409,7 @@ impl Compiler {
         self.local_addresses.extend(&self.cluster_ips);
         totals.add(internal, &pod_addresses, &hosts, backend);
 
-        let uses_cname = hostnames == settings::BalancerNameMode::Cname && exposed && replacement.is_empty();
+        let uses_cname = load_balancer_names == settings::BalancerNameMode::Cname && exposed && replacement.is_empty();
         // If all addresses of a load balancer are undeclared, its host name is not published either.
         let has_only_undeclared = internal.is_empty() && !self.ingress.undeclared.is_empty();
         let aliases = if uses_cname && !has_only_undeclared { names.aliases(backend) } else { Vec::new() };
@@ -511,7 +512,7 @@ fn settings(
     service: &FederatedService,
     policy: &ServicePolicy,
     service_config: Option<&settings::ServiceConfig>,
-    hostnames: settings::BalancerNameMode,
+    load_balancer_names: settings::BalancerNameMode,
 ) -> Option<ServiceSettings> {
     // The lowest TTL that a cluster requests applies, so that its changes become visible in time. A higher one than
     // the zone's would delay the changes of all other clusters.
@@ -519,7 +520,7 @@ fn settings(
     let zone_ttl = requested_ttl.map_or(policy.ttl, |requested| requested.min(policy.ttl));
     let ttl = service_config.and_then(|service_config| service_config.ttl).unwrap_or(zone_ttl);
     // Addresses of resolved host names are valid for a limited time.
-    let max_ttl = match hostnames {
+    let max_ttl = match load_balancer_names {
         settings::BalancerNameMode::Addresses => service.backends.iter().filter_map(|backend| backend.max_ttl).min(),
         settings::BalancerNameMode::Cname => None,
     };

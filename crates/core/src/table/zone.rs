@@ -33,7 +33,7 @@ pub struct ServicePolicy {
     /// Maximum number of pods of a headless service in one answer. It also limits the number of SRV records.
     pub max_pods: u16,
     pub families: FamilyRule,
-    pub hostnames: BalancerNameMode,
+    pub load_balancer_names: BalancerNameMode,
     /// True if services have HTTPS and SVCB records.
     pub https_records: bool,
 }
@@ -237,7 +237,7 @@ impl Zone {
                 internal: AnswerLimits { mode: config.internal_mode, max_addresses: config.max_answers },
                 max_pods: config.max_pods,
                 families: config.families,
-                hostnames: config.hostnames,
+                load_balancer_names: config.load_balancer_names,
                 https_records: config.https_records,
             },
             a_record_header: ARecordHeader::new(config.ttl),

@@ -128,7 +128,7 @@ fn service_config() -> impl Strategy<Value = settings::ServiceConfig> {
                 max_answers,
                 external_mode,
                 internal_mode,
-                hostnames: BalancerNameMode::Addresses,
+                load_balancer_names: BalancerNameMode::Addresses,
                 order: None,
                 clients: None,
                 return_after: std::time::Duration::ZERO,
@@ -218,7 +218,8 @@ fn clusters(i: usize) -> impl Strategy<Value = ClusterConfig> {
             let own = |kind| if kind == 104 { format!("104.{i}.0.0/16") } else { format!("2600:{i:x}::/32") };
             list.into_iter().map(|kind| own(kind).parse().expect("a CIDR")).collect()
         });
-        cluster.ingress = IngressRanges { inside_clusters: ranges_for(1), everywhere: ranges_for(2), global };
+        cluster.ingress =
+            IngressRanges { inside_clusters: ranges_for(1), everywhere: ranges_for(2), allowed_public: global };
         cluster
     })
 }

@@ -210,7 +210,7 @@ proptest! {
             }
         }
         let mut config = federation.config();
-        config.zones[0].hostnames = BalancerNameMode::Cname;
+        config.zones[0].load_balancer_names = BalancerNameMode::Cname;
         let mut server = TestServer::new(config, &federation.zone_file()).synced();
         for (key, backends) in &federation.services {
             server.publish(key.clone(), backends.clone());

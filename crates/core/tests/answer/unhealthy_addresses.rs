@@ -168,7 +168,7 @@ fn a_cluster_is_suspect_if_none_of_its_addresses_is_up() {
 #[test]
 fn an_answer_with_one_cluster_fails_open() {
     let mut config = config(vec![cluster("c0", "r0"), cluster("c1", "r0")]);
-    config.zones[0].hostnames = BalancerNameMode::Cname;
+    config.zones[0].load_balancer_names = BalancerNameMode::Cname;
     let mut server = TestServer::new(config, ZONE_FILE).synced();
     let with_hostname =
         ClusterBackend { hostnames: vec!["lb.cloud.test".into()], ..load_balancer(0, "10.0.0.1", &["104.0.0.1"]) };

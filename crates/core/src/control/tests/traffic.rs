@@ -24,7 +24,7 @@ fn start(return_after: Duration) -> (Control, TableReader) {
         max_answers: 8,
         external_mode: zone.external_mode,
         internal_mode: zone.internal_mode,
-        hostnames: zone.hostnames,
+        load_balancer_names: zone.load_balancer_names,
         order: None,
         clients: None,
         return_after,

@@ -165,7 +165,8 @@ fn only_external_addresses_of_exported_services_are_probed() {
 
 #[test]
 fn an_address_in_the_range_of_another_cluster_is_not_probed() {
-    let ranges = |cidr: &str| IngressRanges { global: Some(vec![cidr.parse().unwrap()]), ..IngressRanges::default() };
+    let ranges =
+        |cidr: &str| IngressRanges { allowed_public: Some(vec![cidr.parse().unwrap()]), ..IngressRanges::default() };
     let registered = ClusterSource::Registered(None);
     let clusters = vec![
         ClusterConfig::named("a"),

@@ -41,7 +41,7 @@ pub fn may_see(view: View, address: IpAddr, clusters: &[ClusterConfig]) -> bool 
 /// overlap.
 fn may_publish(cluster: &ClusterConfig, view: View, address: IpAddr) -> bool {
     let is_in = |ranges: &[IpNet]| ranges.iter().any(|range| range.contains(&address));
-    let IngressRanges { everywhere, inside_clusters, global } = &cluster.ingress;
+    let IngressRanges { everywhere, inside_clusters, allowed_public: global } = &cluster.ingress;
     match is_special_purpose(address) {
         true => is_in(everywhere) || view != View::External && is_in(inside_clusters),
         false => global.as_ref().is_none_or(|ranges| is_in(ranges)),
