@@ -43,6 +43,7 @@ use snapshot_writer::SnapshotWriter;
 use sources::{Sources, prepare_sources};
 use tasks::{EndedTask, STOP_TIMEOUT, TaskName, Tasks};
 use tokio::net::TcpListener;
+use tokio::signal::unix::Signal;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
@@ -196,17 +197,21 @@ impl Daemon {
         })?;
         loaded.log_warnings();
         let LoadedConfig { config, zones, geo_map, location_files, certificates } = loaded;
+
+        // Credentials and addresses are checked before any task starts.
         let prepared = prepare_sources(&config, |_| true).await?;
         let secrets = prepare_secrets(&config, None).await?;
         check_listeners(&config, &activated)?;
         let acme_sockets = AcmeSockets::bind(&config).await.map_err(DaemonError::Bind)?;
         let peer_listener = bind_peers(&config).await?;
+
         let metrics = Metrics::new();
-        let scraped = certificates.clone();
-        metrics.add_source(move |scrape| scraped.write_metrics(scrape));
+        let scraped_certificates = certificates.clone();
+        metrics.add_source(move |scrape| scraped_certificates.write_metrics(scrape));
         metrics.add_source(|scrape| LOG_QUEUE.write_metrics(scrape));
         let query_log = QueryLog::new(metrics.clone());
         let connections = Connections::new(config.limits.tcp_connections, config.limits.tcp_connections_per_client);
+
         let seed = getrandom::u64().map_err(DaemonError::Random)?;
         let (mut publisher, reader) = Publisher::new(config.clone(), &zones, seed);
         publisher.set_geo_map(geo_map);
@@ -219,16 +224,18 @@ impl Daemon {
         publisher.label_zones(move |zone| labels.zone_label(zone));
         let location_watcher =
             LocationFilesWatcher::new(config.clone(), location_files, publisher.geo_map_publisher(), metrics.clone());
+
         let (mut driver, inspector) = Driver::new(started, publisher, seed);
         let driver_status = driver.status().clone();
         add_driver_metrics(&metrics, driver_status.clone(), registrations.clone());
+
         let status = driver_status.clone();
-        let source = Box::new(move |cluster: &_| status.source(cluster));
-        let history = HistoryWriter::new(driver_status.history.clone(), active.clone(), source.clone());
-        let acme = Acme::new(active.clone(), reader.clone(), challenges, source, &metrics);
+        let source_status = Box::new(move |cluster: &_| status.source(cluster));
+        let history = HistoryWriter::new(driver_status.history.clone(), active.clone(), source_status.clone());
+        let acme = Acme::new(active.clone(), reader.clone(), challenges, source_status, &metrics);
         let peer_server = PeerServer::new(active.clone(), driver_status.cluster_copy.clone());
-        let scraped = peer_server.clone();
-        metrics.add_source(move |scrape| scraped.write_metrics(scrape));
+        let scraped_peer_server = peer_server.clone();
+        metrics.add_source(move |scrape| scraped_peer_server.write_metrics(scrape));
         let admin_state = AdminState {
             reports: ReportSources::new(active.clone(), reader.clone(), inspector.clone(), location_lookup()),
             config: active,
@@ -242,6 +249,8 @@ impl Daemon {
             cluster_secrets: registrations.status.clone(),
         };
         let admin = config.admin.map(bind_admin).transpose()?;
+
+        // The snapshots come before the sources, whose lists replace them.
         driver.restore_snapshots(&config, |_| true).await;
         let (updates, queue) = mpsc::channel(MAX_QUEUED_UPDATES);
         let mut sources = Sources::new(updates, discovered.clone());
@@ -257,6 +266,7 @@ impl Daemon {
         let inputs =
             publish::Inputs { server: admin_state.clone(), reader, changes: driver_status.changed_services.clone() };
         start_writer(&mut tasks, &origin, inputs);
+
         let mut daemon = Daemon {
             origin,
             started,
@@ -295,8 +305,9 @@ impl Daemon {
     }
 
     fn serve_admin(&mut self, listener: std::net::TcpListener) -> Result<(), DaemonError> {
-        let failed = |source| DaemonError::TaskEnded { task: format!("the admin server ({source})") };
-        let address = listener.local_addr().map_err(failed)?;
+        let address = listener
+            .local_addr()
+            .map_err(|error| DaemonError::TaskEnded { task: format!("the admin server ({error})") })?;
         let state = self.admin_state.clone();
         self.tasks.start_endless(TaskName::Traffic, count_answers(state.reports.clone(), state.metrics.clone()));
         self.tasks.start_fallible(TaskName::Admin, |stop| async move {
@@ -308,7 +319,9 @@ impl Daemon {
     }
 
     fn serve_peers(&mut self, listener: Option<TcpListener>) {
-        if let Some((listener, peering)) = listener.zip(self.config.peering.as_ref()) {
+        if let Some(listener) = listener
+            && let Some(peering) = &self.config.peering
+        {
             info!(address = %peering.address, key = %peering.identity.key.public, "listening for peers");
             self.tasks.start(TaskName::Peers, |stop| self.peer_server.clone().run(listener, stop));
         }
@@ -377,6 +390,14 @@ impl Daemon {
     }
 }
 
+/// Waits for SIGHUP, or until `watch` asks for a reload. `has_failed` is true if the last reload has failed.
+async fn reload_requested(hangup: &mut Signal, watch: &mut ConfigWatch, has_failed: bool) {
+    tokio::select! {
+        _ = hangup.recv() => {}
+        () = watch.next(has_failed) => {}
+    }
+}
+
 /// Starts the task of `signpost publish`, if this process runs that command.
 fn start_writer(tasks: &mut Tasks, origin: &ConfigOrigin, inputs: publish::Inputs) {
     match origin {
@@ -394,7 +415,11 @@ fn start_writer(tasks: &mut Tasks, origin: &ConfigOrigin, inputs: publish::Input
 
 fn start_driver(tasks: &mut Tasks, driver: Driver, queue: mpsc::Receiver<SourceMessage>) -> StoppedDriver {
     let (sender, stopped) = oneshot::channel();
-    tasks.start(TaskName::Driver, |stop| driver.run(queue, stop).map(|state| drop(sender.send(state))));
+    tasks.start(TaskName::Driver, |stop| async move {
+        let state = driver.run(queue, stop).await;
+        // Only a reload needs the state.
+        let _ = sender.send(state);
+    });
     stopped
 }
 
@@ -408,7 +433,9 @@ async fn supervise_listener(mut running: RunningListener, stop: CancellationToke
     // A reload continues after these problems, because the listener was to end anyway.
     match tokio::time::timeout(STOP_TIMEOUT, running.join()).await {
         Ok(failed) => {
-            failed.iter().for_each(|exit| warn!(task = exit.name, error = exit.error, "listener task failed"))
+            for exit in failed {
+                warn!(task = exit.name, error = exit.error, "listener task failed");
+            }
         }
         Err(_) => warn!("listener not stopped in time"),
     }
@@ -425,20 +452,20 @@ fn check_listeners(config: &Config, activated: &ActivatedSockets) -> Result<(), 
 }
 
 fn bind_admin(address: SocketAddr) -> Result<std::net::TcpListener, DaemonError> {
-    let transport = Transport::Tcp;
-    let key = "admin.address".to_owned();
     std::net::TcpListener::bind(address)
-        .map_err(|source| DaemonError::Bind(BindError { address, transport, key, source }))
+        .map_err(|source| DaemonError::Bind(BindError::new(address, Transport::Tcp, "admin.address", source)))
 }
 
 async fn bind_peers(config: &Config) -> Result<Option<TcpListener>, DaemonError> {
-    let Some(address) = config.peering.as_ref().map(|peering| peering.address) else { return Ok(None) };
-    let transport = Transport::Tcp;
-    let key = "peering.address".to_owned();
-    TcpListener::bind(address)
-        .await
-        .map(Some)
-        .map_err(|source| DaemonError::Bind(BindError { address, transport, key, source }))
+    let Some(address) = peering_address(config) else { return Ok(None) };
+    match TcpListener::bind(address).await {
+        Ok(listener) => Ok(Some(listener)),
+        Err(source) => Err(DaemonError::Bind(BindError::new(address, Transport::Tcp, "peering.address", source))),
+    }
+}
+
+fn peering_address(config: &Config) -> Option<SocketAddr> {
+    config.peering.as_ref().map(|peering| peering.address)
 }
 
 fn add_driver_metrics(metrics: &Metrics, status: Arc<DriverStatus>, registrations: Arc<Registrations>) {
@@ -459,17 +486,12 @@ impl Daemon {
             let status = self.driver_status.clone();
             let synced = status.synced.notified();
             self.start_if_synced().await?;
+
             let sync_deadline = self.sync_deadline;
             let has_failed = self.admin_state.reloads.status().error.is_some();
-            let reload = async {
-                tokio::select! {
-                    _ = signals.hangup.recv() => {}
-                    () = watch.next(has_failed) => {}
-                }
-            };
             tokio::select! {
                 () = signals.shutdown.recv() => return Ok(()),
-                () = reload => {
+                () = reload_requested(&mut signals.hangup, &mut watch, has_failed) => {
                     let prepared = tokio::select! {
                         prepared = self.prepare_reload() => prepared,
                         () = signals.shutdown.recv() => return Ok(()),
@@ -522,9 +544,12 @@ impl Daemon {
 
     /// Returns the names of the clusters whose first sync the server waits for, plus `clusterSecrets` if those are unread.
     fn unsynced(&self) -> Vec<String> {
-        let unlisted = self.config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed);
-        let clusters = self.driver_status.unsynced_clusters().into_iter();
-        clusters.map(|name| name.to_string()).chain(unlisted.then(|| "clusterSecrets".to_owned())).collect()
+        let mut names: Vec<String> =
+            self.driver_status.unsynced_clusters().iter().map(|name| name.to_string()).collect();
+        if self.config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed) {
+            names.push("clusterSecrets".to_owned());
+        }
+        names
     }
 }
 
@@ -534,7 +559,7 @@ impl Daemon {
     /// queries before the process ends. A second signal ends this period early.
     async fn wait_lame_duck_period(&mut self, signals: &mut Signals) {
         let period = self.config.limits.lame_duck;
-        // Clients need not leave sockets that stay open.
+        // The sockets of systemd queue queries for the next process, so their clients need no time to leave.
         let stay_open = self.config.listeners.iter().all(|listener| self.activated.covers(listener));
         if stay_open || self.sync_deadline.is_some() || period.is_zero() || self.config.is_publishing {
             return;

@@ -23,7 +23,7 @@ use rustix::time::{ClockId, clock_gettime};
 const QUANTUM: Duration = Duration::from_micros(50);
 /// Minimum duration of a yield from which a background thread concludes that queries keep its core busy.
 const CONTENDED_WAIT: Duration = Duration::from_micros(250);
-/// A thread that has not called `yield_if_due` for this long was idle. It gets a new time slice instead of yielding.
+/// Time without a call of `yield_if_due` after which a thread counts as idle. It gets a new time slice instead of yielding.
 const NEW_PERIOD_AFTER: Duration = Duration::from_micros(500);
 
 /// Times that decide when a background thread next yields its core to the threads that answer queries.
@@ -57,14 +57,18 @@ fn yield_if_due() {
         WORK_PERIOD.set(Some(period));
         return;
     }
+
     let paced_time = &PACED_TIME[sched_getcpu() % PACED_TIME.len()];
-    let worked = thread_cpu_time();
-    let own = worked.saturating_sub(COUNTED_TIME.replace(worked)).as_nanos() as u64;
-    let before = paced_time.fetch_add(own, Ordering::Relaxed).wrapping_add(own);
+    let cpu_time = thread_cpu_time();
+    let uncounted = cpu_time.saturating_sub(COUNTED_TIME.replace(cpu_time)).as_nanos() as u64;
+    let paced_before = paced_time.fetch_add(uncounted, Ordering::Relaxed).wrapping_add(uncounted);
+
     thread::yield_now();
-    let then = Instant::now();
-    let others = Duration::from_nanos(paced_time.load(Ordering::Relaxed).wrapping_sub(before));
-    WORK_PERIOD.set(Some(WorkPeriod { last: then, next: then + next_turn(then - now, others) }));
+
+    // Only other paced threads can have increased the core's counter during the yield.
+    let resumed = Instant::now();
+    let others = Duration::from_nanos(paced_time.load(Ordering::Relaxed).wrapping_sub(paced_before));
+    WORK_PERIOD.set(Some(WorkPeriod { last: resumed, next: resumed + next_turn(resumed - now, others) }));
 }
 
 /// Returns the CPU time of this thread.

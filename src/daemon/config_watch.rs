@@ -36,9 +36,14 @@ impl ConfigWatch {
         loop {
             self.checks.tick().await;
             // The first half of a file can be a valid configuration, so the file must stay the same between two checks.
-            let is_settled = std::mem::replace(&mut self.seen, FileStamp::read(file)) == self.seen;
-            if is_settled && (self.seen != self.loaded || has_failed && self.loaded_at.elapsed() >= RETRY_INTERVAL) {
-                (self.loaded, self.loaded_at) = (self.seen, Instant::now());
+            let stamp = FileStamp::read(file);
+            let is_settled = stamp == self.seen;
+            self.seen = stamp;
+
+            let is_retry_due = has_failed && self.loaded_at.elapsed() >= RETRY_INTERVAL;
+            if is_settled && (stamp != self.loaded || is_retry_due) {
+                self.loaded = stamp;
+                self.loaded_at = Instant::now();
                 return;
             }
         }

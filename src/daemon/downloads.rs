@@ -45,6 +45,7 @@ pub fn fetch_missing(config: &Config) {
 
 /// Downloads each file when it is missing or old, or when its URL changes.
 pub async fn follow(active: SharedConfig, metrics: Arc<Metrics>) {
+    // URL from which each file was last downloaded.
     let mut origins: HashMap<_, _> =
         sources(&active.load().config).into_iter().map(|(url, file)| (file, url)).collect();
     let mut failures: HashMap<String, Instant> = HashMap::new();
@@ -54,7 +55,8 @@ pub async fn follow(active: SharedConfig, metrics: Arc<Metrics>) {
         for (url, file) in current {
             let modified = fs::metadata(&file).and_then(|metadata| metadata.modified());
             let is_recent = modified.is_ok_and(|time| time.elapsed().unwrap_or_default() < MAX_AGE);
-            if failures.contains_key(&url) || is_recent && origins.get(&file) == Some(&url) {
+            let has_same_url = origins.get(&file) == Some(&url);
+            if failures.contains_key(&url) || (is_recent && has_same_url) {
                 continue;
             }
             let from = url.clone();
@@ -114,7 +116,10 @@ fn store(mut body: impl Read, file: &Path) -> Result<u64, Box<dyn Error>> {
     body.read_exact(&mut start)?;
     let body = start.chain(body);
     let content: Box<dyn Read> = if start == GZIP_MAGIC { Box::new(MultiGzDecoder::new(body)) } else { Box::new(body) };
-    std::path::absolute(file)?.parent().map(create_private_directory).transpose()?;
+
+    if let Some(directory) = std::path::absolute(file)?.parent() {
+        create_private_directory(directory)?;
+    }
     let mut replacement = FileReplacement::begin(file, PRIVATE)?;
     let size = io::copy(&mut content.take(MAX_DATABASE_SIZE), &mut replacement)?;
     // A database ends with its metadata, so a truncated one is invalid.

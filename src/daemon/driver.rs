@@ -2,6 +2,7 @@
 
 mod status;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant, SystemTime};
@@ -16,7 +17,7 @@ use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::index::{Object, ObjectKind, Update};
 use signpost_core::memory;
 use signpost_core::metrics::Scrape;
-use signpost_core::model::{Category, ClusterId, Moment};
+use signpost_core::model::{Category, ClusterId, Label, Moment};
 use signpost_core::settings::{ClusterConfig, ClusterScope, Config};
 use signpost_core::table::{GeoMap, GeoMapPublisher, Publisher, Retired};
 use tokio::sync::{Notify, mpsc};
@@ -150,7 +151,9 @@ impl Driver {
                 () = self.status.metrics_requested(scrape_pause_end) => scrape_pause_end = self.answer_scrape(),
                 () = self.status.cluster_copy.progress_requested.notified() => {}
                 () = self.status.cluster_copy.lists_requested.notified() => {
-                    self.control.config().shared_cluster().into_iter().for_each(|own| self.perform(Action::Relist(own)));
+                    if let Some(cluster) = self.control.config().shared_cluster() {
+                        self.perform(Action::Relist(cluster));
+                    }
                 }
                 Some(message) = updates.recv() => {
                     let received_at = Instant::now();
@@ -172,11 +175,14 @@ impl Driver {
             self.publish_copy(&mut updates);
             self.compile().await;
             // A long list is compiled in several turns, so its updates are only measured if nothing is left.
-            if let Some((count, received_at)) = batch.filter(|_| self.control.pending_work().is_none()) {
+            if let Some((count, received_at)) = batch
+                && self.control.pending_work().is_none()
+            {
                 self.status.update_durations.add(count, received_at.elapsed());
             }
             self.status.set_queued_updates(updates.len());
         }
+
         // The queue is drained, because a reload may remove the clusters of these updates.
         while let Ok(message) = updates.try_recv() {
             self.apply_updates(message, &mut updates);
@@ -194,9 +200,9 @@ impl Driver {
 
     /// Sends the changes of the own cluster to the peers.
     fn publish_copy(&mut self, queue: &mut mpsc::Receiver<SourceMessage>) {
-        let Some(own) = self.control.config().shared_cluster() else { return };
-        let status = self.source(own).clone();
-        let progress = SourceProgress::read(self.control.config().cluster(own), &status);
+        let Some(cluster) = self.control.config().shared_cluster() else { return };
+        let status = self.source(cluster).clone();
+        let progress = SourceProgress::read(self.control.config().cluster(cluster), &status);
         // The progress may count a list that is still in the queue. Peers would get it as an empty one.
         let mut queued = queue.len() as u64;
         while queued > 0
@@ -204,7 +210,7 @@ impl Driver {
         {
             queued = queued.saturating_sub(self.apply_updates(message, queue));
         }
-        self.copy_writer.publish(&mut self.control, own, &status, progress);
+        self.copy_writer.publish(&mut self.control, cluster, &status, progress);
     }
 
     fn publish_clusters(&self) {
@@ -278,23 +284,31 @@ impl Driver {
 
     /// Applies a new configuration. A cluster keeps its handle, even if its ID changes.
     pub fn reconfigure(&mut self, config: Arc<Config>, zones: Arc<Vec<ZoneData>>, geo_map: GeoMap) -> GeoMapPublisher {
-        let handle =
-            |(id, cluster): (ClusterId, &ClusterConfig)| match self.control.config().find_cluster(&cluster.name) {
-                Some((old_id, _)) => self.handles[old_id.index()].clone(),
-                None => ClusterHandle::new(id, self.started),
-            };
-        self.handles = config.clusters_with_ids().map(handle).collect();
-        self.handles.iter().zip(config.clusters_with_ids()).for_each(|(handle, (id, _))| handle.number.set(id));
+        self.handles = config.clusters_with_ids().map(|(id, cluster)| self.kept_or_new_handle(id, cluster)).collect();
+        for (handle, (id, _)) in self.handles.iter().zip(config.clusters_with_ids()) {
+            handle.number.set(id);
+        }
+
         self.resolver = hostname_resolver(&config);
         self.health_tasks.stop_writer();
-        let shared = |config: &Config| config.shared_cluster().map(|id| config.cluster(id).name.clone());
-        if shared(&config) != shared(self.control.config()) {
+        if shared_cluster_name(&config) != shared_cluster_name(self.control.config()) {
             self.copy_writer = CopyWriter::new(self.status.cluster_copy.clone());
         }
+
         self.handle(Event::SettingsChanged(Box::new(NewSettings { config, zones, geo_map })));
-        self.control.config().clusters_with_ids().for_each(|(id, _)| self.hand_over_objects(id));
+        for (id, _) in self.control.config().clusters_with_ids() {
+            self.hand_over_objects(id);
+        }
         self.publish_clusters();
         self.control.publisher().geo_map_publisher()
+    }
+
+    /// Returns the handle of the current cluster with the name of `cluster`, or a new one with `id` if there is none.
+    fn kept_or_new_handle(&self, id: ClusterId, cluster: &ClusterConfig) -> ClusterHandle {
+        match self.control.config().find_cluster(&cluster.name) {
+            Some((old_id, _)) => self.handles[old_id.index()].clone(),
+            None => ClusterHandle::new(id, self.started),
+        }
     }
 
     /// Restores the clusters that `wanted` selects from the snapshots of an earlier process. An unusable snapshot
@@ -303,7 +317,7 @@ impl Driver {
         let Some(directory) = config.state_directory.clone() else { return };
         snapshot::remove_abandoned_drafts(&directory, SystemTime::now());
         let mut clusters =
-            Vec::from_iter(config.clusters_with_ids().filter(|(_, own)| own.has_backends() && wanted(own)));
+            Vec::from_iter(config.clusters_with_ids().filter(|(_, cluster)| cluster.has_backends() && wanted(cluster)));
         // The services of the other clusters start the probes of fixed addresses, whose health must be known by then.
         clusters.sort_by_key(|(_, cluster)| !cluster.source.has_addresses());
         for (id, cluster) in clusters {
@@ -321,19 +335,7 @@ impl Driver {
                 Ok(Err(unusable)) => unusable.to_string(),
                 Err(panic) => panic.to_string(),
             };
-            let path = snapshot::path(&directory, &cluster.name);
-            warn!(
-                cluster = %cluster.name,
-                path = %path.display(),
-                error,
-                "snapshot unusable, starting the cluster without it"
-            );
-            match snapshot::move_aside(&directory, &cluster.name) {
-                Ok(path) => info!(cluster = %cluster.name, path = %path.display(), "unusable snapshot moved aside"),
-                Err(error) => {
-                    warn!(cluster = %cluster.name, error = error.to_string(), "unusable snapshot cannot be moved aside");
-                }
-            }
+            discard_snapshot(&directory, &cluster.name, &error);
         }
     }
 
@@ -369,8 +371,8 @@ impl Driver {
             Action::StopProber => self.health_tasks.stop_prober(),
             Action::WriteBallot(ballot) => {
                 let config = self.control.config();
-                let own = config.own_voter().expect("only a voter has ballots");
-                self.health_tasks.write_ballot(ballot, config.cluster(own), &self.handles[own.index()].status);
+                let voter = config.own_voter().expect("only a voter has ballots");
+                self.health_tasks.write_ballot(ballot, config.cluster(voter), &self.handles[voter.index()].status);
             }
             Action::Resolve(lookup) => {
                 let result = (self.resolver)(lookup.hostname.clone());
@@ -414,6 +416,21 @@ impl Driver {
 
     fn source(&self, cluster: ClusterId) -> &Arc<SourceStatus> {
         &self.handles[cluster.index()].status
+    }
+}
+
+/// Returns the name of the cluster that this instance serves to its peers.
+fn shared_cluster_name(config: &Config) -> Option<&Label> {
+    config.shared_cluster().map(|id| &config.cluster(id).name)
+}
+
+/// Logs why the snapshot of `cluster` is unusable, and renames its file.
+fn discard_snapshot(directory: &Path, cluster: &Label, error: &str) {
+    let path = snapshot::path(directory, cluster);
+    warn!(%cluster, path = %path.display(), error, "snapshot unusable, starting the cluster without it");
+    match snapshot::move_aside(directory, cluster) {
+        Ok(path) => info!(%cluster, path = %path.display(), "unusable snapshot moved aside"),
+        Err(error) => warn!(%cluster, error = error.to_string(), "unusable snapshot cannot be moved aside"),
     }
 }
 

@@ -118,6 +118,11 @@ fn files(config: &Config) -> Vec<&Path> {
     place_files(config).chain(config.location.latency.file.as_deref()).chain(databases).collect()
 }
 
+/// Returns the current metadata of the location files, in the order of [`files`].
+fn read_stamps(config: &Config) -> Vec<Option<FileStamp>> {
+    files(config).into_iter().map(FileStamp::read).collect()
+}
+
 fn parse_latencies(config: &Config, text: &str) -> (BTreeMap<IpNet, RoundTrips>, Vec<PlaceFileError>) {
     let ids: HashMap<&str, _> = config.clusters_with_ids().map(|(id, cluster)| (cluster.name.as_str(), id)).collect();
     parse_latency_file(text, |name| ids.get(name).copied())
@@ -125,62 +130,35 @@ fn parse_latencies(config: &Config, text: &str) -> (BTreeMap<IpNet, RoundTrips>,
 
 /// Reads all location files. An unusable file does not affect the others.
 pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
-    let stamps = files(config).into_iter().map(FileStamp::read).collect();
-    let mut errors = Vec::new();
-    let mut unusable = Vec::new();
-    let mut rejected_lines = 0;
-    let mut read_lines = |path: &Path, parse: &mut dyn FnMut(&str) -> Vec<PlaceFileError>| {
-        let parsed = read_text(path).map(|text| parse(&text));
-        let path = || path.to_owned();
-        unusable.push(parsed.is_err());
-        match parsed {
-            Ok(lines) => {
-                rejected_lines += lines.len();
-                let more = lines.len().saturating_sub(MAX_REPORTED_LINES);
-                let reported = lines.into_iter().take(MAX_REPORTED_LINES);
-                errors.extend(reported.map(|line| LocationFileError::Line { path: path(), line }));
-                errors.extend((more > 0).then(|| LocationFileError::MoreLines { path: path(), more }));
-            }
-            Err(error) => errors.push(LocationFileError::Unreadable { path: path(), error }),
-        }
-    };
+    let stamps = read_stamps(config);
+    let mut reader = LocationFilesReader::default();
+
     let mut places = GeoLayer::new();
-    let mut measured = BTreeMap::new();
     for path in place_files(config) {
-        read_lines(path, &mut |text| {
-            let (layer, lines) = parse_place_file(text, |region| is_known(config, region));
+        if let Some(text) = reader.read_text_file(path) {
+            let (layer, invalid_lines) = parse_place_file(&text, |region| is_known(config, region));
             places.extend(layer);
-            lines
-        });
+            reader.reject_lines(path, invalid_lines);
+        }
     }
-    if let Some(path) = &config.location.latency.file {
-        read_lines(path, &mut |text| {
-            let (networks, lines) = parse_latencies(config, text);
-            measured = networks;
-            lines
-        });
+
+    let mut measured = BTreeMap::new();
+    if let Some(path) = &config.location.latency.file
+        && let Some(text) = reader.read_text_file(path)
+    {
+        let (networks, invalid_lines) = parse_latencies(config, &text);
+        measured = networks;
+        reader.reject_lines(path, invalid_lines);
     }
+
     let mut databases = Vec::new();
     for database in &config.location.databases {
-        let path = &database.file;
-        let layer = match read_limited(path, MAX_DATABASE_SIZE) {
-            Ok(bytes) => {
-                let layer = read_layer(&bytes, database, config);
-                if layer.as_ref().is_ok_and(Vec::is_empty) {
-                    let sample = sample_records(&bytes).unwrap_or_default();
-                    errors.push(LocationFileError::NoLocations { path: path.clone(), sample });
-                }
-                layer.map_err(|error| LocationFileError::Database { path: path.clone(), error })
-            }
-            Err(_) if database.url.is_some() && !path.exists() => Err(LocationFileError::NotDownloaded(path.clone())),
-            Err(error) => Err(LocationFileError::Unreadable { path: path.clone(), error }),
-        };
-        unusable.push(layer.is_err());
-        match layer {
-            Ok(layer) => databases.push(layer),
-            Err(error) => errors.push(error),
+        if let Some(layer) = reader.read_database_file(database, config) {
+            databases.push(layer);
         }
     }
+
+    let LocationFilesReader { mut errors, unusable, rejected_lines } = reader;
     errors.extend(missing_codes(config, &databases));
     let geo_map = GeoMap::with_round_trips(config, measured, places, databases);
     let orderings = geo_map.client_orderings();
@@ -197,20 +175,79 @@ pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
     (geo_map, LocationFilesReport { errors, stamps, unusable, sample })
 }
 
+/// Reader of location files, which collects their problems. It must read them in the order of [`files`].
+#[derive(Default)]
+struct LocationFilesReader {
+    errors: Vec<LocationFileError>,
+    /// For each file so far: true if it could not be used at all.
+    unusable: Vec<bool>,
+    rejected_lines: usize,
+}
+
+impl LocationFilesReader {
+    /// Records whether the next file is usable. Returns its content if so.
+    fn record_file<T>(&mut self, content: Result<T, LocationFileError>) -> Option<T> {
+        self.unusable.push(content.is_err());
+        match content {
+            Ok(content) => Some(content),
+            Err(error) => {
+                self.errors.push(error);
+                None
+            }
+        }
+    }
+
+    /// Reads a place file or the latency file, and records whether it is usable.
+    fn read_text_file(&mut self, path: &Path) -> Option<String> {
+        self.record_file(
+            read_text(path).map_err(|error| LocationFileError::Unreadable { path: path.to_owned(), error }),
+        )
+    }
+
+    /// Counts the invalid lines of a file, and reports the first [`MAX_REPORTED_LINES`].
+    fn reject_lines(&mut self, path: &Path, lines: Vec<PlaceFileError>) {
+        self.rejected_lines += lines.len();
+        let more = lines.len().saturating_sub(MAX_REPORTED_LINES);
+        for line in lines.into_iter().take(MAX_REPORTED_LINES) {
+            self.errors.push(LocationFileError::Line { path: path.to_owned(), line });
+        }
+        if more > 0 {
+            self.errors.push(LocationFileError::MoreLines { path: path.to_owned(), more });
+        }
+    }
+
+    /// Reads a database, and records whether it is usable. One without locations is usable, but gets a warning.
+    fn read_database_file(&mut self, database: &Database, config: &Config) -> Option<GeoLayer> {
+        let path = database.file.clone();
+        let layer = match read_limited(&path, MAX_DATABASE_SIZE) {
+            Ok(bytes) => {
+                let layer = read_layer(&bytes, database, config);
+                if layer.as_ref().is_ok_and(Vec::is_empty) {
+                    let sample = sample_records(&bytes).unwrap_or_default();
+                    self.errors.push(LocationFileError::NoLocations { path: path.clone(), sample });
+                }
+                layer.map_err(|error| LocationFileError::Database { path, error })
+            }
+            Err(_) if database.url.is_some() && !path.exists() => Err(LocationFileError::NotDownloaded(path)),
+            Err(error) => Err(LocationFileError::Unreadable { path, error }),
+        };
+        self.record_file(layer)
+    }
+}
+
 /// Returns the networks of a database. Cities with the same order of the clusters get the coordinates of the first one, so
 /// that their networks can be joined. A database of cities would otherwise need gigabytes.
 fn read_layer(bytes: &[u8], database: &Database, config: &Config) -> Result<GeoLayer, DatabaseError> {
     let needs_codes = config.client_selectors().iter().any(|selector| selector.has_codes());
     let sites = config.cluster_sites();
     let distances = config.location.region_distances();
-    let mut first = HashMap::new();
+    let mut first_with_ranks = HashMap::new();
     read_database(bytes, |network| {
-        let mut location = match needs_codes {
-            true => location_with_codes(network, database)?,
-            false => network_location(network, database)?,
-        };
-        if let Some(own) = location.coordinates {
-            location.coordinates = Some(*first.entry(distance_ranks(&location, &sites, &distances)).or_insert(own));
+        let mut location =
+            if needs_codes { location_with_codes(network, database)? } else { network_location(network, database)? };
+        if let Some(coordinates) = location.coordinates {
+            let ranks = distance_ranks(&location, &sites, &distances);
+            location.coordinates = Some(*first_with_ranks.entry(ranks).or_insert(coordinates));
         }
         Some(location)
     })
@@ -218,17 +255,20 @@ fn read_layer(bytes: &[u8], database: &Database, config: &Config) -> Result<GeoL
 
 /// Returns a warning for each kind of code that `clients` uses and none of the `databases` has.
 fn missing_codes(config: &Config, databases: &[GeoLayer]) -> Vec<LocationFileError> {
+    let mut warnings = Vec::new();
+    if databases.is_empty() {
+        return warnings;
+    }
     let selectors = config.client_selectors();
-    let locations = || databases.iter().flatten().map(|(_, at)| at);
-    let lacks_countries =
-        selectors.iter().any(|own| !own.countries.is_empty()) && locations().all(|at| at.country.is_none());
-    let lacks_continents =
-        selectors.iter().any(|own| !own.continents.is_empty()) && locations().all(|at| at.continent.is_none());
-    let kinds = [("countries", lacks_countries), ("continents", lacks_continents)].into_iter();
-    kinds
-        .filter(|(_, lacks)| *lacks && !databases.is_empty())
-        .map(|(kind, _)| LocationFileError::NoCodes(kind))
-        .collect()
+    let uses_countries = selectors.iter().any(|selector| !selector.countries.is_empty());
+    if uses_countries && databases.iter().flatten().all(|(_, location)| location.country.is_none()) {
+        warnings.push(LocationFileError::NoCodes("countries"));
+    }
+    let uses_continents = selectors.iter().any(|selector| !selector.continents.is_empty());
+    if uses_continents && databases.iter().flatten().all(|(_, location)| location.continent.is_none()) {
+        warnings.push(LocationFileError::NoCodes("continents"));
+    }
+    warnings
 }
 
 /// Returns a function that finds the location of a client address for `explain`. It caches its results while
@@ -236,7 +276,7 @@ fn missing_codes(config: &Config, databases: &[GeoLayer]) -> Vec<LocationFileErr
 pub fn location_lookup() -> LocationLookup {
     let cache = Mutex::new(LocationCache::default());
     Arc::new(move |config, address| {
-        let stamps = files(config).into_iter().map(FileStamp::read).collect();
+        let stamps = read_stamps(config);
         let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
         let is_current = cache.config.as_ref().is_some_and(|cached| Arc::ptr_eq(cached, config));
         if !is_current || cache.stamps != stamps || cache.locations.len() == MAX_CACHED_LOCATIONS {
@@ -260,10 +300,8 @@ fn find_location(config: &Config, address: IpAddr) -> Option<LocationMatch> {
     if let Some(measured) = find_round_trips(config, address) {
         return Some(measured);
     }
-    let clients =
-        || cluster_clients(config).map(|(prefix, place, name)| (prefix, place, format!("clientCidrs of {name}")));
     let (prefix, GeoLocation { region, coordinates, .. }, source) = longest_match(configured_places(config), address)
-        .or_else(|| longest_match(clients(), address))
+        .or_else(|| longest_match(cluster_places(config), address))
         .or_else(|| find_in_databases(config, address))?;
     let coordinates = coordinates.or_else(|| config.location.coordinates(region.as_ref()?));
     Some(LocationMatch {
@@ -279,11 +317,15 @@ fn find_location(config: &Config, address: IpAddr) -> Option<LocationMatch> {
 /// Returns the most specific network of the latency file that contains `address`.
 fn find_round_trips(config: &Config, address: IpAddr) -> Option<LocationMatch> {
     let path = config.location.latency.file.as_ref()?;
-    let networks = parse_latencies(config, &read_text(path).ok()?).0.into_iter();
-    let (prefix, times) = networks.filter(|(net, _)| net.contains(&address)).max_by_key(|(net, _)| net.prefix_len())?;
-    let named = |(id, time): (_, Duration)| (config.cluster(id).name.to_string(), time.as_micros() as f64 / 1e3);
+    let (networks, _) = parse_latencies(config, &read_text(path).ok()?);
+    let containing = networks.into_iter().filter(|(prefix, _)| prefix.contains(&address));
+    let (prefix, times) = containing.max_by_key(|(prefix, _)| prefix.prefix_len())?;
+
+    let mut milliseconds = BTreeMap::new();
+    for (cluster, time) in times {
+        milliseconds.insert(config.cluster(cluster).name.to_string(), time.as_micros() as f64 / 1e3);
+    }
     let source = path.display().to_string();
-    let milliseconds = times.into_iter().map(named).collect();
     Some(LocationMatch { prefix, region: None, source, latitude: None, longitude: None, milliseconds })
 }
 
@@ -307,6 +349,11 @@ fn configured_places(config: &Config) -> impl Iterator<Item = SourcedLocation> {
     files.chain(inline_places(config).map(|(prefix, place)| (prefix, place, "location.places".to_owned())))
 }
 
+/// Returns the address prefixes of the clusters' clients, each with the location of its cluster.
+fn cluster_places(config: &Config) -> impl Iterator<Item = SourcedLocation> {
+    cluster_clients(config).map(|(prefix, place, name)| (prefix, place, format!("clientCidrs of {name}")))
+}
+
 fn find_in_databases(config: &Config, address: IpAddr) -> Option<SourcedLocation> {
     config.location.databases.iter().find_map(|database| {
         let bytes = read_limited(&database.file, MAX_DATABASE_SIZE).ok()?;
@@ -325,10 +372,9 @@ impl LocationFilesReport {
 
     /// Removes and returns the error of the first file that is unusable as a whole.
     pub fn take_unusable_file(&mut self) -> Option<LocationFileError> {
-        let is_whole_file = |error: &LocationFileError| {
+        let index = self.errors.iter().position(|error| {
             matches!(error, LocationFileError::Unreadable { .. } | LocationFileError::Database { .. })
-        };
-        let index = self.errors.iter().position(is_whole_file)?;
+        })?;
         Some(self.errors.swap_remove(index))
     }
 }
@@ -337,34 +383,36 @@ impl LocationFilesReport {
 /// cluster in it.
 fn is_known(config: &Config, region: &Region) -> bool {
     let location = &config.location;
-    let has_cluster = || config.clusters.iter().any(|cluster| cluster.region.as_ref() == Some(region));
-    let has_distance = || location.distances.keys().any(|(one, other)| one == region || other == region);
-    let has_coordinates = location.regions.contains_key(region) || cloud_region_coordinates(&region.0).is_some();
-    has_coordinates || has_cluster() || has_distance()
+    location.regions.contains_key(region)
+        || cloud_region_coordinates(&region.0).is_some()
+        || config.clusters.iter().any(|cluster| cluster.region.as_ref() == Some(region))
+        || location.distances.keys().any(|(from, to)| from == region || to == region)
 }
 
 /// Returns the location of a network that a geolocation database lists. The first that exists is used: the region
 /// configured for its AS number, the region for its country, its coordinates, the region for its continent.
 fn network_location(network: NetworkInfo<'_>, database: &Database) -> Option<GeoLocation> {
-    let region = |region: &Region| GeoLocation { region: Some(region.clone()), ..GeoLocation::default() };
-    let system = network.autonomous_system.and_then(|number| database.autonomous_systems.get(&number));
-    if let Some(system) = system {
-        return Some(region(system));
+    if let Some(region) = network.autonomous_system.and_then(|number| database.autonomous_systems.get(&number)) {
+        return Some(in_region(region));
     }
     // A configured country takes precedence over the more precise coordinates of a city.
-    let country = network.country.and_then(|code| database.countries.get(code));
-    if let Some(country) = country {
-        return Some(region(country));
+    if let Some(region) = network.country.and_then(|code| database.countries.get(code)) {
+        return Some(in_region(region));
     }
     if network.coordinates.is_some() {
         return Some(GeoLocation { coordinates: network.coordinates, ..GeoLocation::default() });
     }
-    network.continent.and_then(|code| database.continents.get(code)).map(region)
+    network.continent.and_then(|code| database.continents.get(code)).map(in_region)
+}
+
+fn in_region(region: &Region) -> GeoLocation {
+    GeoLocation { region: Some(region.clone()), ..GeoLocation::default() }
 }
 
 /// Returns the [location](network_location) of a network with its country and continent, or only these.
 fn location_with_codes(network: NetworkInfo<'_>, database: &Database) -> Option<GeoLocation> {
-    let [country, continent] = [network.country, network.continent].map(|code| code.and_then(GeoCode::parse));
+    let country = network.country.and_then(GeoCode::parse);
+    let continent = network.continent.and_then(GeoCode::parse);
     let location = GeoLocation { country, continent, ..network_location(network, database).unwrap_or_default() };
     (location.has_position() || location.has_codes()).then_some(location)
 }
@@ -391,13 +439,13 @@ fn read_limited(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
 /// Reads all location files on a thread with low priority. Returns `None` if the thread cannot be started.
 fn read_in_background(config: Arc<Config>) -> Option<oneshot::Receiver<(GeoMap, LocationFilesReport)>> {
     let (done, result) = oneshot::channel();
-    let work = move || {
+    let spawned = std::thread::Builder::new().name("location-files".to_owned()).spawn(move || {
         // A failure only means that the thread takes more time from the workers.
         let _ = rustix::process::nice(NICENESS);
         // Sending fails if the configuration has changed in the meantime.
         let _ = done.send(read_location_files(&config));
-    };
-    match std::thread::Builder::new().name("location-files".to_owned()).spawn(work) {
+    });
+    match spawned {
         Ok(_) => Some(result),
         Err(error) => {
             warn!(error = error.to_string(), "cannot start a thread to read the changed location files, retrying");
@@ -432,18 +480,17 @@ impl LocationFilesWatcher {
 
     pub async fn run(mut self) {
         let config = self.config.clone();
-        let stamps = || Vec::from_iter(files(&config).into_iter().map(FileStamp::read));
         let directories = files(&config).into_iter().filter_map(Path::parent).collect();
         let mut watch = watch(directories, POLL_INTERVAL).await;
         loop {
             watch.next().await;
-            let changed = stamps();
+            let changed = read_stamps(&config);
             if changed == self.stamps {
                 continue;
             }
             tokio::time::sleep(SETTLE_TIME).await;
             // If the thread fails, the reason is logged, and the next round starts another one.
-            if stamps() == changed
+            if read_stamps(&config) == changed
                 && let Some(result) = read_in_background(config.clone())
                 && let Ok((geo_map, report)) = result.await
             {
@@ -463,7 +510,9 @@ impl LocationFilesWatcher {
         }
         self.unusable = report.unusable;
         // This rebuilds the map if resolvers have measured orders.
-        block_in_place(|| self.geo_map_publisher.publish(geo_map).map(drop_when_unused));
+        if let Some(retired) = block_in_place(|| self.geo_map_publisher.publish(geo_map)) {
+            drop_when_unused(retired);
+        }
         self.metrics.set_location(report.sample);
         self.metrics.location_reloads.increment(ReloadResult::Applied);
         info!(prefixes = report.sample.prefixes, orderings = report.sample.orderings, "location files reloaded");

@@ -30,8 +30,8 @@ impl Offline {
     /// Reads the configuration at `path` and all files that it names. An invalid manifest is skipped.
     pub fn read(path: &Path) -> Result<Offline, DaemonError> {
         let loaded = LoadedConfig::load(path)?;
-        let read = |cluster| dispatch::read_once(cluster, &loaded.config.limits);
-        let contents = loaded.config.clusters.iter().map(read).collect();
+        let config = &loaded.config;
+        let contents = config.clusters.iter().map(|cluster| dispatch::read_once(cluster, &config.limits)).collect();
         Ok(Offline::new(loaded, contents))
     }
 
@@ -43,17 +43,20 @@ impl Offline {
             secrets.listed = true;
         }
         offline_config.health = None;
+
         let (mut publisher, reader) = Publisher::new(config.clone(), &zones, 0);
         publisher.set_geo_map(geo_map);
         let mut control = Control::new(publisher, Environment { started: Timestamp::now(), ..Environment::default() });
+
         let mut sources = Vec::new();
         for ((id, _), contents) in config.clusters_with_ids().zip(contents) {
             let source = SourceStatus::new(Instant::now());
-            let objects = contents.map(|contents| {
+            let mut objects = Vec::new();
+            if let Some(contents) = contents {
                 *source.conditions() = contents.conditions;
-                contents.objects.into_values().flatten().collect()
-            });
-            control.set_objects(id, objects.unwrap_or_default());
+                objects = contents.objects.into_values().flatten().collect();
+            }
+            control.set_objects(id, objects);
             sources.push(source);
         }
         control.settle();

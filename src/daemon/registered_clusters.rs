@@ -44,24 +44,27 @@ pub fn restore_registrations(config: &mut Config, registrations: &Registrations)
     if config.cluster_secrets.is_none() {
         return;
     }
-    let stored = config.state_directory.as_deref().map(|directory| {
-        read(directory).unwrap_or_else(|error| {
-            let path = file_path(directory);
-            warn!(
-                path = %path.display(),
+    let mut stored = BTreeMap::new();
+    if let Some(directory) = &config.state_directory {
+        match read(directory) {
+            Ok(clusters) => stored = clusters,
+            Err(error) => warn!(
+                path = %file_path(directory).display(),
                 error = error.to_string(),
                 "the saved list of registered clusters is unusable, starting without it"
-            );
-            BTreeMap::new()
-        })
-    });
-    registrations.restore(stored.unwrap_or_default());
+            ),
+        }
+    }
+    registrations.restore(stored);
     registrations.apply_to(config);
 }
 
 /// Writes the clusters that Secrets have registered to the state directory, so that they are known after a restart.
 pub fn store_registrations(config: &Config, registrations: &Registrations) {
-    let (Some(directory), Some(_)) = (&config.state_directory, &config.cluster_secrets) else { return };
+    if config.cluster_secrets.is_none() {
+        return;
+    }
+    let Some(directory) = &config.state_directory else { return };
     let Some(registered) = registrations.without_credentials() else { return };
     if let Err(error) = write(directory, registered) {
         let path = file_path(directory);
@@ -84,11 +87,12 @@ fn read(directory: &Path) -> io::Result<BTreeMap<Label, Registration>> {
     if format != FORMAT {
         return Err(io::Error::other(format!("the format {format} belongs to another version of Signpost")));
     }
-    let registration = |StoredCluster { name, region }| {
+    let mut registered = BTreeMap::new();
+    for StoredCluster { name, region } in clusters.into_iter().take(MAX_CLUSTERS) {
         let region = region.map(|region| Region(region.into()));
-        (name, Registration { region, ..Registration::default() })
-    };
-    Ok(clusters.into_iter().take(MAX_CLUSTERS).map(registration).collect())
+        registered.insert(name, Registration { region, ..Registration::default() });
+    }
+    Ok(registered)
 }
 
 fn write(directory: &Path, registered: BTreeMap<Label, Registration>) -> io::Result<()> {
@@ -118,9 +122,14 @@ pub fn write_registration_metrics(registrations: &Registrations, scrape: &mut Sc
         let help = "Seconds since the last event or bookmark of the watch on cluster Secrets.";
         scrape.gauge("signpost_cluster_secrets_contact_age_seconds", help, &[], status.now() - at);
     }
-    for (reason, count) in ErrorReason::ALL.iter().map(|&reason| (reason.label(), status.errors(reason))) {
+    for &reason in ErrorReason::ALL {
         let help = "Failed lists and watches of cluster Secrets.";
-        scrape.counter("signpost_cluster_secrets_errors_total", help, &[("reason", reason)], count);
+        scrape.counter(
+            "signpost_cluster_secrets_errors_total",
+            help,
+            &[("reason", reason.label())],
+            status.errors(reason),
+        );
     }
 }
 

@@ -15,7 +15,8 @@ use super::registered_clusters::store_registrations;
 use super::sources::prepare_sources;
 use super::tasks::TaskName;
 use super::{
-    Daemon, DaemonError, LISTENERS, bind_peers, key_files, notify_supervisor, read_location_files, start_driver,
+    Daemon, DaemonError, LISTENERS, bind_peers, key_files, notify_supervisor, peering_address, read_location_files,
+    start_driver,
 };
 use crate::config::{ActiveConfig, signing};
 use crate::metrics::ReloadResult;
@@ -46,9 +47,12 @@ impl Daemon {
     /// lost while its address changed, or if a task has ended.
     pub(super) async fn reload(&mut self, prepared: Result<PreparedReload, DaemonError>) -> Result<(), DaemonError> {
         // systemd expects both messages from units of type notify-reload and ignores them for type notify.
-        notify_supervisor(
-            &[NotifyState::Reloading].into_iter().chain(NotifyState::monotonic_usec_now()).collect::<Vec<_>>(),
-        );
+        let mut states = vec![NotifyState::Reloading];
+        if let Ok(time) = NotifyState::monotonic_usec_now() {
+            states.push(time);
+        }
+        notify_supervisor(&states);
+
         match prepared {
             Ok(prepared) => {
                 prepared.loaded.log_warnings();
@@ -78,6 +82,7 @@ impl Daemon {
         if config == *self.config {
             return Ok(());
         }
+
         let sources = match prepare_sources(&config, |cluster| !self.keeps_source(&config, &cluster.name)).await {
             Ok(sources) => sources,
             Err(error) => {
@@ -86,6 +91,7 @@ impl Daemon {
                 return Ok(());
             }
         };
+
         let config = Arc::new(config);
         let (geo_map, mut location_files) = {
             let config = config.clone();
@@ -101,6 +107,8 @@ impl Daemon {
             self.apply_discovered_at = Some(Instant::now() + DISCOVERY_RETRY_INTERVAL);
             return Ok(());
         }
+
+        // Only the warnings that this change causes are logged.
         let known = self.config.location_warnings();
         for warning in config.location_warnings().iter().filter(|warning| !known.contains(warning)) {
             warn!("{warning}");
@@ -110,6 +118,7 @@ impl Daemon {
         for problem in signing::validation_problems(&config, &zones).iter().filter(|problem| !known.contains(problem)) {
             warn!("{problem}");
         }
+
         let loaded = LoadedConfig { config, zones, geo_map, location_files, certificates: self.certificates.clone() };
         self.apply(PreparedReload { loaded, sources, secrets: None, bound: Vec::new(), peer_listener: None }).await
     }
@@ -117,8 +126,9 @@ impl Daemon {
     /// Prepares a new configuration. Everything that can fail happens here, before anything changes.
     pub(super) async fn prepare_reload(&self) -> Result<PreparedReload, DaemonError> {
         self.admin_state.reloads.begin();
-        let complete = |config: &mut Config| add_discovered(config, &self.discovered, &self.registrations);
-        let mut loaded = LoadedConfig::load_with(&self.origin, complete)?;
+        let mut loaded = LoadedConfig::load_with(&self.origin, |config| {
+            add_discovered(config, &self.discovered, &self.registrations);
+        })?;
         self.activated.check(&loaded.config.listeners).map_err(DaemonError::Activation)?;
         // The previous content of an unusable file is better than none.
         if let Some(error) = loaded.location_files.take_unusable_file() {
@@ -127,45 +137,41 @@ impl Daemon {
         let sources =
             prepare_sources(&loaded.config, |cluster| !self.keeps_source(&loaded.config, &cluster.name)).await?;
         let secrets = prepare_secrets(&loaded.config, Some(&self.config)).await?;
+
         // Ports of the current listeners become free when these stop. For all others, only binding shows
         // whether they are free.
-        let is_in_use = |new: &Listener| {
-            let mut same_port = self.running_listeners().filter(|old| old.address.port() == new.address.port());
-            same_port.any(|old| old.protocol().competes_with(new.protocol()))
-        };
         let mut bound = Vec::new();
-        for listener in loaded.config.listeners.iter().filter(|listener| !is_in_use(listener)) {
+        for listener in loaded.config.listeners.iter().filter(|listener| !self.occupies_port_of(listener)) {
             let socket =
                 net::bind(listener, &loaded.config.limits, LISTENERS, &self.activated).map_err(DaemonError::Bind)?;
             bound.push((listener.clone(), socket));
         }
-        let address = |config: &Config| config.peering.as_ref().map(|peering| peering.address);
-        let peer_listener =
-            if address(&loaded.config) == address(&self.config) { None } else { bind_peers(&loaded.config).await? };
+        let keeps_peer_address = peering_address(&loaded.config) == peering_address(&self.config);
+        let peer_listener = if keeps_peer_address { None } else { bind_peers(&loaded.config).await? };
         Ok(PreparedReload { loaded, sources, secrets, bound, peer_listener })
+    }
+
+    /// Reports whether a running listener has the port that `new` needs.
+    fn occupies_port_of(&self, new: &Listener) -> bool {
+        self.running_listeners()
+            .any(|old| old.address.port() == new.address.port() && old.protocol().competes_with(new.protocol()))
     }
 
     /// Reports whether the task that reads the cluster `name` can keep running with the new configuration. A change of the
     /// cluster's `ClusterId` alone does not prevent this.
     fn keeps_source(&self, config: &Config, name: &Label) -> bool {
-        let same_limits = source_limits(&config.limits) == source_limits(&self.config.limits);
-        let old = self.config.find_cluster(name);
-        let new = config.find_cluster(name);
-        same_limits
-            && old.zip(new).is_some_and(|((_, old), (_, new))| {
-                is_same_source(old, new) && has_same_kubeconfig(&self.config, config, &new.source)
-            })
+        let Some((_, old)) = self.config.find_cluster(name) else { return false };
+        let Some((_, new)) = config.find_cluster(name) else { return false };
+        source_limits(&config.limits) == source_limits(&self.config.limits)
+            && is_same_source(old, new)
+            && has_same_kubeconfig(&self.config, config, &new.source)
     }
 
     /// Reports whether a listener can keep running: its address, limits, proxies and view are the same, and the
     /// view's cluster has the same number.
     fn keeps_listener(&self, config: &Config, listener: &Listener) -> bool {
-        let name = |config: &Config| match listener.policy.view {
-            ViewRule::Fixed(View::Internal(id)) => config.clusters.get(id.index()).map(|cluster| cluster.name.clone()),
-            ViewRule::Fixed(View::External) | ViewRule::BySource | ViewRule::ByCertificate => None,
-        };
         config.listeners.iter().any(|new| new.without_xdp() == listener.without_xdp())
-            && name(config) == name(&self.config)
+            && view_cluster(config, listener) == view_cluster(&self.config, listener)
             && socket_limits(&config.limits) == socket_limits(&self.config.limits)
     }
 
@@ -179,6 +185,7 @@ impl Daemon {
         if config.limits.sync_wait != self.config.limits.sync_wait && self.sync_deadline.is_some() {
             self.sync_deadline = Some(self.started + config.limits.sync_wait);
         }
+
         // Listeners stop before the table changes, because their views would refer to other clusters.
         self.stop_changed_listeners(&config).await?;
         self.stop_changed_clusters(&config).await?;
@@ -202,6 +209,7 @@ impl Daemon {
         let changed =
             Vec::from_iter(self.running_listeners().filter(|listener| !self.keeps_listener(config, listener)));
         let internal = changed.iter().filter(|listener| listener.policy.view.is_internal());
+        // XDP workers with an internal view also refer to a cluster by its ID.
         block_in_place(|| self.xdp.suspend(internal.map(|listener| listener.address).collect()));
         let names = Vec::from_iter(changed.into_iter().map(TaskName::listener));
         Ok(self.tasks.stop(&names).await?)
@@ -214,8 +222,8 @@ impl Daemon {
         let names = Vec::from_iter(changed.map(TaskName::Source));
         self.tasks.stop(&names).await?;
         self.tasks.abort(&TaskName::Snapshots).await;
-        let is_removed = |old: &&ClusterConfig| old.is_registered() && config.find_cluster(&old.name).is_none();
-        let removed = self.config.clusters.iter().filter(is_removed);
+        let removed =
+            self.config.clusters.iter().filter(|old| old.is_registered() && config.find_cluster(&old.name).is_none());
         self.driver_status.dirty_clusters.delete_snapshots(config, removed.map(|old| &old.name));
         store_registrations(config, &self.registrations);
         Ok(())
@@ -232,14 +240,16 @@ impl Daemon {
         // A watcher must not publish the files of the old configuration after those of the new one.
         self.tasks.stop(&[TaskName::Driver, TaskName::LocationFiles, TaskName::Keys, TaskName::Certificates]).await?;
         self.certificates.replace(&certificates);
+
         let (mut driver, queue) = self.stopped_driver.try_recv().expect("the driver has stopped without an error");
         let geo_map_publisher = driver.reconfigure(config.clone(), zones.clone(), geo_map);
-        let listed = |config: &Config| config.cluster_secrets.as_ref().map(|secrets| secrets.listed);
-        if (listed(&self.config), listed(&config)) == (Some(false), Some(true)) {
+        let was_unlisted = self.config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed);
+        let is_listed = config.cluster_secrets.as_ref().is_some_and(|secrets| secrets.listed);
+        if was_unlisted && is_listed {
             // The first list of Secrets may contain clusters that only an earlier process knew.
-            let is_new = |cluster: &ClusterConfig| self.config.find_cluster(&cluster.name).is_none();
-            driver.restore_snapshots(&config, is_new).await;
+            driver.restore_snapshots(&config, |cluster| self.config.find_cluster(&cluster.name).is_none()).await;
         }
+
         self.admin_state.config.store(Arc::new(ActiveConfig { config: config.clone(), zones }));
         let metrics = self.admin_state.metrics.clone();
         let location_watcher = LocationFilesWatcher::new(config.clone(), location_files, geo_map_publisher, metrics);
@@ -292,19 +302,40 @@ impl Daemon {
 
 /// Returns the configuration keys that changed but only take effect after a restart.
 fn keys_for_next_start(old: &Config, new: &Config) -> Vec<&'static str> {
-    let destination = |config: &Config| config.publish.clone().map(|publish| (publish.source, publish.namespace));
-    let acme_address = |config: &Config| config.acme.as_ref().map(|acme| acme.listen);
-    let keys = [
-        ("publish", new.is_publishing && destination(old) != destination(new)),
-        ("acme.listen", acme_address(old) != acme_address(new)),
-        ("admin.address", old.admin != new.admin),
-        ("limits.tcpConnections", old.limits.tcp_connections != new.limits.tcp_connections),
-        (
-            "limits.tcpConnectionsPerClient",
-            old.limits.tcp_connections_per_client != new.limits.tcp_connections_per_client,
-        ),
-    ];
-    keys.into_iter().filter(|(_, has_changed)| *has_changed).map(|(key, _)| key).collect()
+    let mut keys = Vec::new();
+    if new.is_publishing && !has_same_destination(old, new) {
+        keys.push("publish");
+    }
+    if old.acme.as_ref().map(|acme| acme.listen) != new.acme.as_ref().map(|acme| acme.listen) {
+        keys.push("acme.listen");
+    }
+    if old.admin != new.admin {
+        keys.push("admin.address");
+    }
+    if old.limits.tcp_connections != new.limits.tcp_connections {
+        keys.push("limits.tcpConnections");
+    }
+    if old.limits.tcp_connections_per_client != new.limits.tcp_connections_per_client {
+        keys.push("limits.tcpConnectionsPerClient");
+    }
+    keys
+}
+
+/// Reports whether both configurations publish to the same cluster and namespace, or neither publishes.
+fn has_same_destination(old: &Config, new: &Config) -> bool {
+    match (&old.publish, &new.publish) {
+        (Some(old), Some(new)) => old.source == new.source && old.namespace == new.namespace,
+        (None, None) => true,
+        (Some(_), None) | (None, Some(_)) => false,
+    }
+}
+
+/// Returns the name that `config` has for the cluster of a listener's fixed internal view.
+fn view_cluster<'c>(config: &'c Config, listener: &Listener) -> Option<&'c Label> {
+    match listener.policy.view {
+        ViewRule::Fixed(View::Internal(id)) => config.clusters.get(id.index()).map(|cluster| &cluster.name),
+        ViewRule::Fixed(View::External) | ViewRule::BySource | ViewRule::ByCertificate => None,
+    }
 }
 
 /// Returns the limits that apply when a listener's sockets are created. Listeners restart if they change.

@@ -54,26 +54,33 @@ fn build_resolvers(config: &Config) -> Result<Vec<TokioResolver>, String> {
         let (system, options) = read_system_conf().map_err(|error| format!("the system has no resolvers: {error}"))?;
         (system.name_servers, options)
     } else {
-        let server = |address: &SocketAddr| {
-            let mut server = NameServerConfig::udp_and_tcp(address.ip());
-            server.connections.iter_mut().for_each(|connection| connection.port = address.port());
-            server
-        };
-        (config.resolvers.iter().map(server).collect(), ResolverOpts::default())
+        (config.resolvers.iter().copied().map(name_server).collect(), ResolverOpts::default())
     };
     // `BalancerNameTracker` stores the answers and repeats each lookup after its TTL.
     options.cache_size = 0;
-    let build = |server| {
+
+    let mut resolvers = Vec::new();
+    for server in servers.into_iter().take(MAX_RESOLVERS) {
         let config = ResolverConfig::from_name_servers(vec![server]);
         let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
-        builder.with_options(options.clone()).build().map_err(|error| error.to_string())
-    };
-    servers.into_iter().take(MAX_RESOLVERS).map(build).collect()
+        resolvers.push(builder.with_options(options.clone()).build().map_err(|error| error.to_string())?);
+    }
+    Ok(resolvers)
+}
+
+/// Returns the settings for a name server that listens for UDP and TCP at `address`.
+fn name_server(address: SocketAddr) -> NameServerConfig {
+    let mut server = NameServerConfig::udp_and_tcp(address.ip());
+    for connection in &mut server.connections {
+        connection.port = address.port();
+    }
+    server
 }
 
 async fn look_up(resolvers: Arc<[TokioResolver]>, hostname: Arc<str>) -> LookupResult {
-    let look_up = |record_type| look_up_family(&resolvers, &hostname, record_type);
-    join_families(look_up(RecordType::A), look_up(RecordType::AAAA)).await
+    let ipv4 = look_up_family(&resolvers, &hostname, RecordType::A);
+    let ipv6 = look_up_family(&resolvers, &hostname, RecordType::AAAA);
+    join_families(ipv4, ipv6).await
 }
 
 /// Waits for the results of both families, for the second one at most [`SECOND_FAMILY_TIMEOUT`].
@@ -93,8 +100,10 @@ async fn with_timeout(limit: Duration, lookup: impl Future<Output = FamilyResult
 
 /// Asks all resolvers at the same time. Returns the first NOERROR answer, or else the first failure.
 async fn look_up_family(resolvers: &[TokioResolver], hostname: &str, record_type: RecordType) -> FamilyResult {
-    let query = |resolver| with_timeout(LOOKUP_TIMEOUT, query(resolver, hostname, record_type));
-    let mut queries: FuturesUnordered<_> = resolvers.iter().map(query).collect();
+    let mut queries = FuturesUnordered::new();
+    for resolver in resolvers {
+        queries.push(with_timeout(LOOKUP_TIMEOUT, query(resolver, hostname, record_type)));
+    }
     let mut first_failure = None;
     while let Some(result) = queries.next().await {
         match result {

@@ -117,18 +117,15 @@ fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Option<SnapshotS
     // Objects that no API server has confirmed since the start keep their age.
     let written = state.control.cluster(cluster).snapshot_time().unwrap_or_else(Timestamp::now);
     let head = SnapshotHeader::new(config.cluster(cluster), written, sync_point);
+
     let mut lines = Vec::new();
     snapshot::write_hostnames(&mut lines, state.control.hostnames().resolved_in(&head.cluster));
-    state
-        .control
-        .index()
-        .exports(cluster)
-        .for_each(|export| snapshot::write_object(&mut lines, Object::Export(export)));
-    state
-        .control
-        .index()
-        .imports(cluster)
-        .for_each(|import| snapshot::write_object(&mut lines, Object::Import(import)));
+    for export in state.control.index().exports(cluster) {
+        snapshot::write_object(&mut lines, Object::Export(export));
+    }
+    for import in state.control.index().imports(cluster) {
+        snapshot::write_object(&mut lines, Object::Import(import));
+    }
     for (key, directive) in state.control.directives().directives(cluster) {
         snapshot::write_object(&mut lines, Object::Directive(key.clone(), directive.clone()));
     }
@@ -136,6 +133,7 @@ fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Option<SnapshotS
         snapshot::write_health(&mut lines, health.save(&head.cluster));
     }
     snapshot::write_waits(&mut lines, state.control.saved_waits(cluster));
+
     let mut host_kinds = config.cluster(cluster).kinds();
     host_kinds.retain(|kind| kind.is_for_hosts());
     Some(SnapshotStart { head, lines, services: state.control.index().stored_keys(cluster), host_kinds })
@@ -144,16 +142,18 @@ fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Option<SnapshotS
 /// Encodes the routes or gateways `keys` of a cluster as JSON lines for its snapshot file.
 fn snapshot_host_lines(state: &Inspector<'_>, cluster: ClusterId, kind: ObjectKind, keys: &[ObjectKey]) -> Vec<u8> {
     let mut lines = Vec::new();
-    let objects = keys.iter().filter_map(|key| state.control.index().host_object(cluster, kind, key));
-    objects.for_each(|object| snapshot::write_object(&mut lines, object));
+    for object in keys.iter().filter_map(|key| state.control.index().host_object(cluster, kind, key)) {
+        snapshot::write_object(&mut lines, object);
+    }
     lines
 }
 
 /// Encodes the services `keys` of a cluster, with their EndpointSlices, as JSON lines for its snapshot file.
 fn snapshot_lines(state: &Inspector<'_>, cluster: ClusterId, keys: &[ServiceKey]) -> Vec<u8> {
     let mut lines = Vec::new();
-    let services = keys.iter().filter_map(|key| state.control.index().service_objects(cluster, key));
-    services.for_each(|service| snapshot::write_service(&mut lines, service));
+    for service in keys.iter().filter_map(|key| state.control.index().service_objects(cluster, key)) {
+        snapshot::write_service(&mut lines, service);
+    }
     lines
 }
 
@@ -172,9 +172,13 @@ struct SnapshotSchedule {
 }
 
 impl SnapshotSchedule {
+    /// Returns the one of `dirty_clusters` whose snapshot is due first, and that time.
     fn next(&self, dirty_clusters: &BTreeSet<ClusterId>) -> Option<(Instant, ClusterId)> {
-        let due = |cluster: &ClusterId| self.due.get(cluster).copied().unwrap_or(self.pause_end).max(self.pause_end);
-        dirty_clusters.iter().map(|cluster| (due(cluster), *cluster)).min()
+        dirty_clusters.iter().map(|&cluster| (self.due_time(cluster), cluster)).min()
+    }
+
+    fn due_time(&self, cluster: ClusterId) -> Instant {
+        self.due.get(&cluster).map_or(self.pause_end, |&due| due.max(self.pause_end))
     }
 }
 
@@ -199,6 +203,7 @@ impl SnapshotWriter {
             schedule.due.insert(cluster, if is_done { start + SNAPSHOT_INTERVAL } else { end + RETRY_INTERVAL });
             schedule.pause_end = end + (end - start) * PAUSE_FACTOR;
         }
+
         // Health and resolved hostnames also change in clusters whose objects stay the same.
         let Some(config) = self.inspector.inspect(|state| state.control.config().clone()).await else { return };
         for (cluster, _) in config.clusters_with_ids().filter(|(_, cluster)| cluster.has_backends()) {
@@ -244,15 +249,16 @@ impl SnapshotWriter {
         let directory = self.directory.clone();
         let inspector = &self.inspector;
         let SnapshotStart { head, lines, services, host_kinds } = start;
-        let mut draft =
-            append(run_blocking(move || SnapshotDraft::begin(&directory, &head)).await?, Some(lines)).await?;
+        let mut draft = run_blocking(move || SnapshotDraft::begin(&directory, &head)).await?;
+        draft = append(draft, Some(lines)).await?;
         for keys in services.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
             let lines = inspector.inspect(move |state| snapshot_lines(state, cluster, &keys)).await;
             draft = append(draft, lines).await?;
         }
         for kind in host_kinds {
             let keys = inspector.inspect(move |state| state.control.index().object_keys(cluster, kind)).await;
-            for keys in keys.ok_or(io::ErrorKind::Interrupted)?.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
+            let keys = keys.ok_or(io::ErrorKind::Interrupted)?;
+            for keys in keys.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
                 let lines = inspector.inspect(move |state| snapshot_host_lines(state, cluster, kind, &keys)).await;
                 draft = append(draft, lines).await?;
             }

@@ -36,6 +36,7 @@ impl SourceThreads {
         }
         let index = self.assigned.checked_rem(self.runtimes.len());
         self.assigned += 1;
+        // There is no index if no thread could be started.
         index.map_or_else(Handle::current, |index| self.runtimes[index].clone())
     }
 
@@ -43,12 +44,11 @@ impl SourceThreads {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let stop = self.stop.clone();
-        let run = move || {
+        thread::Builder::new().name("source".to_owned()).spawn(move || {
             runtime.block_on(stop.cancelled());
             // Does not wait for blocking tasks, because a credential plugin can hang.
             runtime.shutdown_background();
-        };
-        thread::Builder::new().name("source".to_owned()).spawn(run)?;
+        })?;
         Ok(handle)
     }
 }

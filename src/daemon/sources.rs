@@ -38,19 +38,23 @@ impl Sources {
         for (id, source) in prepared {
             let cluster = config.cluster(id).clone();
             let name = cluster.name.clone();
-            let feed = |stop| Feed {
-                cluster: handles[id.index()].number.clone(),
-                config: Arc::new(cluster),
-                updates: self.updates.clone(),
-                status: handles[id.index()].status.clone(),
-                relist: handles[id.index()].relist.clone(),
-                discovered: self.discovered.clone(),
-                stop,
-                limits: Arc::new(config.limits.clone()),
-            };
+            let handle = &handles[id.index()];
             let runtime = if source.prefers_single_thread() { self.threads.next() } else { Handle::current() };
+            // `tasks` starts the task on the current runtime.
             let _current = runtime.enter();
-            tasks.start(TaskName::Source(name), |stop| source.run(feed(stop), &mut self.retained));
+            tasks.start(TaskName::Source(name), |stop| {
+                let feed = Feed {
+                    cluster: handle.number.clone(),
+                    config: Arc::new(cluster),
+                    updates: self.updates.clone(),
+                    status: handle.status.clone(),
+                    relist: handle.relist.clone(),
+                    discovered: self.discovered.clone(),
+                    stop,
+                    limits: Arc::new(config.limits.clone()),
+                };
+                source.run(feed, &mut self.retained)
+            });
         }
     }
 }

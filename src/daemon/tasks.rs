@@ -120,13 +120,19 @@ impl Tasks {
                     warn!(task = ended.name.to_string(), error, "task failed while stopping");
                 }
             }
-            stopping.0.iter().for_each(|task| warn!(task = task.name.to_string(), "task not stopped in time"));
+            for task in &stopping.0 {
+                warn!(task = task.name.to_string(), "task not stopped in time");
+            }
         }
     }
 
     /// Tells the selected tasks to stop, and moves them to a list of their own.
     fn cancel(&mut self, is_selected: impl Fn(&TaskName) -> bool) -> Tasks {
-        Tasks(self.0.extract_if(.., |task| is_selected(&task.name)).inspect(|task| task.stop.cancel()).collect())
+        let selected: Vec<Task> = self.0.extract_if(.., |task| is_selected(&task.name)).collect();
+        for task in &selected {
+            task.stop.cancel();
+        }
+        Tasks(selected)
     }
 }
 

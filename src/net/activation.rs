@@ -9,7 +9,13 @@ use socket2::{Socket, Type};
 
 /// Sockets that systemd has passed to this process. Listeners use duplicates, so a reload can restart them.
 #[derive(Default)]
-pub struct ActivatedSockets(Vec<(Type, SocketAddr, Socket)>);
+pub struct ActivatedSockets(Vec<ActivatedSocket>);
+
+struct ActivatedSocket {
+    kind: Type,
+    address: SocketAddr,
+    socket: Socket,
+}
 
 /// Reason why the sockets of systemd cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +46,8 @@ impl ActivatedSockets {
         let mut sockets = ActivatedSockets::default();
         for number in sd_notify::listen_fds()? {
             // SAFETY: `listen_fds` has checked that the descriptor is open. Nothing in this process owns or closes it.
-            sockets.add(unsafe { BorrowedFd::borrow_raw(number) }.try_clone_to_owned()?.into())?;
+            let descriptor = unsafe { BorrowedFd::borrow_raw(number) };
+            sockets.add(descriptor.try_clone_to_owned()?.into())?;
         }
         Ok(sockets)
     }
@@ -48,7 +55,7 @@ impl ActivatedSockets {
     fn add(&mut self, socket: Socket) -> Result<(), ActivationError> {
         let kind = socket.r#type()?;
         let address = socket.local_addr()?.as_socket();
-        let listens = kind == Type::DGRAM || kind == Type::STREAM && socket.is_listener()?;
+        let listens = kind == Type::DGRAM || (kind == Type::STREAM && socket.is_listener()?);
         let address = address.filter(|_| listens).ok_or(ActivationError::Unsupported)?;
         if self.get(kind, address).is_some() {
             return Err(ActivationError::Duplicate(unit_line(kind, address)));
@@ -56,14 +63,14 @@ impl ActivatedSockets {
         if address.is_ipv6() && address.ip().is_unspecified() && !socket.only_v6()? {
             return Err(ActivationError::DualStack(unit_line(kind, address)));
         }
-        self.0.push((kind, address, socket));
+        self.0.push(ActivatedSocket { kind, address, socket });
         Ok(())
     }
 
     /// Checks that each socket has a listener, because its queries would otherwise wait forever. A listener must get all
     /// of its sockets from systemd, or none.
     pub fn check(&self, listeners: &[Listener]) -> Result<(), ActivationError> {
-        for &(kind, address, _) in &self.0 {
+        for &ActivatedSocket { kind, address, .. } in &self.0 {
             let at_address = listeners.iter().filter(|listener| listener.address == address);
             let needed = at_address.map(socket_types).find(|needed| needed.contains(&kind));
             let needed = needed.ok_or_else(|| ActivationError::NoListener(unit_line(kind, address)))?;
@@ -80,7 +87,7 @@ impl ActivatedSockets {
     }
 
     pub(super) fn get(&self, kind: Type, address: SocketAddr) -> Option<&Socket> {
-        self.0.iter().find(|entry| (entry.0, entry.1) == (kind, address)).map(|(.., socket)| socket)
+        self.0.iter().find(|entry| entry.kind == kind && entry.address == address).map(|entry| &entry.socket)
     }
 }
 

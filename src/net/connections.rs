@@ -36,7 +36,8 @@ struct ConnectionTable {
 
 #[derive(Default)]
 struct ConnectionState {
-    next: u64,
+    /// ID of the newest connection.
+    last_id: u64,
     /// Open connections by ID, each with the client whose per-client limit it counts against.
     open: HashMap<u64, (ClientKey, Arc<OpenConnection>)>,
     clients: HashMap<ClientKey, u32>,
@@ -147,14 +148,18 @@ impl Connections {
 
     fn new_permit(&self, state: &mut ConnectionState) -> ConnectionPermit {
         let entry = Arc::new(OpenConnection { last_active: AtomicU64::new(self.0.now()), ..Default::default() });
-        state.next += 1;
-        ConnectionPermit { table: Arc::clone(&self.0), id: state.next, entry }
+        state.last_id += 1;
+        ConnectionPermit { table: Arc::clone(&self.0), id: state.last_id, entry }
     }
 
     /// Closes a connection to free a file descriptor: the oldest that awaits its PROXY header, else the longest idle one.
     pub fn evict_one(&self) {
         let mut state = self.0.lock();
-        if state.pending.is_empty() { state.evict_longest_idle() } else { state.evict_oldest_pending() }
+        if state.pending.is_empty() {
+            state.evict_longest_idle();
+        } else {
+            state.evict_oldest_pending();
+        }
     }
 
     /// Makes all waiting connections compute their deadlines again.
@@ -177,28 +182,28 @@ impl ConnectionTable {
     /// Reports whether the client has reached its limit, and warns, because the clients of a resolver then get errors.
     fn refuses(&self, state: &mut ConnectionState, client: ClientKey) -> bool {
         let open = state.clients.get(&client).copied().unwrap_or(0);
-        let (name, key, last_warning): (&dyn Display, _, _) = match &client {
+        match client {
             ClientKey::Address(address) if open >= self.per_resolver => {
-                (address, "tcpConnections", &mut state.last_resolver_warning)
+                warn_about_refusal(&mut state.last_resolver_warning, &address, open, "tcpConnections");
+                true
             }
             ClientKey::Network(network) if open >= self.per_network(state) => {
                 let key = if self.per_client.is_some() { "tcpConnectionsPerClient" } else { "tcpConnections" };
-                (network, key, &mut state.last_network_warning)
+                warn_about_refusal(&mut state.last_network_warning, &network, open, key);
+                true
             }
-            ClientKey::Address(_) | ClientKey::Network(_) | ClientKey::Proxy => return false,
-        };
-        if last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
-            *last_warning = Some(Instant::now());
-            tracing::warn!(client = %name, open, "a client has too many TCP connections, closing its new ones: raise limits.{key}");
+            ClientKey::Address(_) | ClientKey::Network(_) | ClientKey::Proxy => false,
         }
-        true
     }
 
     /// Returns the current limit of an external client. PowerDNS Recursor opens a connection for each query in flight, so
     /// the default permits bursts. They end at 70 % of the table, before others are evicted or get shorter time-outs.
     fn per_network(&self, state: &ConnectionState) -> u32 {
+        if let Some(configured) = self.per_client {
+            return configured;
+        }
         let has_room = state.open.len() * 10 < self.limit * 7;
-        self.per_client.unwrap_or(if has_room { self.per_resolver } else { self.per_resolver.min(ASSURED_PER_CLIENT) })
+        if has_room { self.per_resolver } else { self.per_resolver.min(ASSURED_PER_CLIENT) }
     }
 
     /// Counts a connection for its client, and makes room for it if the table is full.
@@ -228,10 +233,22 @@ impl ConnectionTable {
     }
 }
 
+/// Warns that `client` has reached the limit with the configuration key `key`, at most once in [`WARNING_INTERVAL`].
+fn warn_about_refusal(last_warning: &mut Option<Instant>, client: &dyn Display, open: u32, key: &str) {
+    if last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+        *last_warning = Some(Instant::now());
+        tracing::warn!(%client, open, "a client has too many TCP connections, closing its new ones: raise limits.{key}");
+    }
+}
+
 impl ConnectionState {
     fn recheck_deadlines(&self) {
-        let all = self.open.values().map(|(_, entry)| entry).chain(self.pending.values());
-        all.for_each(|entry| entry.deadline_changed.set());
+        for (_, entry) in self.open.values() {
+            entry.deadline_changed.set();
+        }
+        for entry in self.pending.values() {
+            entry.deadline_changed.set();
+        }
     }
 
     /// Closes the connection that has been idle longest. The scan takes about 1 µs with the default limit of

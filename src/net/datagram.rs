@@ -61,6 +61,7 @@ impl AnswerHandler {
         let now = unix_time();
         responder.set_time(now);
         traffic.set_time(now);
+
         // The table is released before sending, because a reader must not delay updates while it waits for
         // the kernel.
         reader.with(|table| {
@@ -120,17 +121,17 @@ fn read_queries(
 ) -> u32 {
     let mut admitted = 0_u32;
     for index in 0..batch.received() {
-        let at = responder.slot(index);
-        let from = |address| Client { address, policy, transport: Transport::Udp, keepalive: 0 };
-        let (slot, length) = match batch.admit_ipv4(index) {
-            Some((address, slot, length)) => {
-                at.set_client(from(address.into()));
-                (slot, length)
+        let query = responder.slot(index);
+        let client_at = |address| Client { address, policy, transport: Transport::Udp, keepalive: 0 };
+        let (buffer, length) = match batch.admit_ipv4(index) {
+            Some((address, buffer, length)) => {
+                query.set_client(client_at(address.into()));
+                (buffer, length)
             }
             None => match batch.admit_any(index) {
-                Some(Ok((address, slot, length))) => {
-                    at.set_client(from(address));
-                    (slot, length)
+                Some(Ok((address, buffer, length))) => {
+                    query.set_client(client_at(address));
+                    (buffer, length)
                 }
                 Some(Err(cause)) => {
                     counters.count_datagram_drop(cause);
@@ -139,7 +140,7 @@ fn read_queries(
                 None => continue,
             },
         };
-        at.read(table, slot, length);
+        query.read(table, buffer, length);
         admitted |= 1 << index;
     }
     admitted
@@ -150,6 +151,7 @@ fn read_queries(
 fn set_bits(mut set: u32) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
         let first = (set != 0).then(|| set.trailing_zeros() as usize);
+        // Clears the lowest bit that is set.
         set &= set.wrapping_sub(1);
         first
     })

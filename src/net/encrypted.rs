@@ -66,6 +66,7 @@ impl Session {
         let (reader, writer) = stream.into_split();
         let stream = tokio::io::join(Cursor::new(received).chain(reader), writer);
         let mut stream = self.handshake(&mut permit, TlsAcceptor::from(identity.server.clone()).accept(stream)).await?;
+
         if let Some(proxies) = header_from {
             let client = tokio::select! {
                 biased;
@@ -76,6 +77,7 @@ impl Session {
             self.peer = client.unwrap_or(self.peer);
         }
         self.authenticate(&identity, stream.get_ref().1.peer_certificates().unwrap_or_default(), &permit)?;
+
         if self.service.protocol == Protocol::Https {
             if stream.get_ref().1.alpn_protocol().is_none() {
                 self.handshake(&mut permit, https::require_http2(&mut stream)).await?;
@@ -116,24 +118,24 @@ impl Session {
         // A resumed session skips the check of the handshake, although the certificate may have expired since.
         let certificate = identity.verify_client(chain).ok_or(CloseReason::Handshake)?;
         if self.service.policy.view == ViewRule::ByCertificate {
-            self.cluster = Some(self.find_cluster(certificate).ok_or_else(|| {
+            let Some(cluster) = self.find_cluster(certificate) else {
                 tracing::debug!(client = %self.peer, "client certificate does not name exactly one configured cluster");
-                CloseReason::UnknownCluster
-            })?);
+                return Err(CloseReason::UnknownCluster);
+            };
+            self.cluster = Some(cluster);
         }
-        permit.set_client(ClientKey::Address(self.peer.ip())).then_some(()).ok_or(CloseReason::ClientLimit)
+        if permit.set_client(ClientKey::Address(self.peer.ip())) { Ok(()) } else { Err(CloseReason::ClientLimit) }
     }
 
     /// Returns the cluster whose name is a DNS name of the certificate, unless there are several.
     fn find_cluster(&self, certificate: &CertificateDer<'_>) -> Option<Label> {
         let certificate = ParsedCertificate::try_from(certificate).ok()?;
-        let is_named = |cluster: &&Label| {
-            ServerName::try_from(cluster.as_str()).is_ok_and(|name| verify_server_name(&certificate, &name).is_ok())
-        };
         self.service.responders.with_responder(|pooled| {
             pooled.reader.with(|table| {
-                let mut named = table.clusters_with_view().map(|(_, name)| name).filter(is_named);
-                named.next().filter(|_| named.next().is_none()).cloned()
+                let clusters = table.clusters_with_view().map(|(_, cluster)| cluster);
+                let mut named = clusters.filter(|cluster| has_dns_name(&certificate, cluster));
+                let first = named.next()?;
+                named.next().is_none().then(|| first.clone())
             })
         })
     }
@@ -141,12 +143,17 @@ impl Session {
     /// Waits until the connection must end: it is evicted, its listener stops, or it has had no answer for too long.
     async fn expiry(&self, permit: &mut ConnectionPermit, last_answer: Option<Instant>) -> CloseReason {
         let timing = self.service.timing;
-        let (start, normal, crowded, late) = match last_answer {
-            None => (self.opened, timing.first_message, timing.message_crowded, CloseReason::FirstMessageTimeout),
-            Some(at) => (at, timing.idle, timing.idle_crowded, CloseReason::IdleTimeout),
-        };
         loop {
-            let deadline = start + permit.timeout(normal, crowded);
+            let (deadline, timeout_reason) = match last_answer {
+                None => {
+                    let limit = permit.timeout(timing.first_message, timing.message_crowded);
+                    (self.opened + limit, CloseReason::FirstMessageTimeout)
+                }
+                Some(answered_at) => {
+                    let limit = permit.timeout(timing.idle, timing.idle_crowded);
+                    (answered_at + limit, CloseReason::IdleTimeout)
+                }
+            };
             let (evicted, timeout_changed) = permit.signals();
             let stopped = async {
                 self.stop.cancelled().await;
@@ -160,7 +167,7 @@ impl Session {
                 () = evicted => return CloseReason::Evicted,
                 () = stopped => return CloseReason::Shutdown,
                 () = timeout_changed => {}
-                () = sleep_until(deadline) => return late,
+                () = sleep_until(deadline) => return timeout_reason,
             }
         }
     }
@@ -179,4 +186,8 @@ impl Session {
         service.metrics.tcp().record_duration(service.protocol, 1, start.elapsed());
         Ok(response)
     }
+}
+
+fn has_dns_name(certificate: &ParsedCertificate<'_>, name: &Label) -> bool {
+    ServerName::try_from(name.as_str()).is_ok_and(|name| verify_server_name(certificate, &name).is_ok())
 }

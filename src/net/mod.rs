@@ -105,6 +105,10 @@ pub struct BindError {
 }
 
 impl BindError {
+    pub fn new(address: SocketAddr, transport: Transport, key: &str, source: io::Error) -> BindError {
+        BindError { address, transport, key: key.to_owned(), source }
+    }
+
     fn message(&self) -> String {
         let BindError { address, transport, key, source } = self;
         let transport = match transport {
@@ -147,7 +151,7 @@ pub fn bind(
         attempts -= 1;
         match bind_once(listener, limits, key, activated) {
             Err(error) if attempts > 0 && error.source.kind() == io::ErrorKind::AddrInUse => {}
-            other => return other,
+            result => return result,
         }
     }
 }
@@ -158,25 +162,28 @@ fn bind_once(
     key: &str,
     activated: &ActivatedSockets,
 ) -> Result<BoundListener, BindError> {
-    let failed = |address, transport| move |source| BindError { address, transport, key: key.to_owned(), source };
-    let [datagram, stream] = [Type::DGRAM, Type::STREAM].map(|kind| activated.get(kind, listener.address));
     let address = listener.address;
+    let activated_datagram = activated.get(Type::DGRAM, address);
+    let activated_stream = activated.get(Type::STREAM, address);
+
     let workers = limits.udp_workers;
     let buffer = limits.udp_receive_buffer;
-    let udp = match (listener.protocol(), datagram) {
+    let udp = match (listener.protocol(), activated_datagram) {
         (Protocol::Plain, Some(socket)) => udp::share(socket, address, workers, buffer).map(|udp| (address, udp)),
         (Protocol::Plain, None) => udp::bind(address, workers, buffer),
         (Protocol::Tls | Protocol::Https | Protocol::Quic, _) => Ok((address, Vec::new())),
     };
-    let (address, udp) = udp.map_err(failed(address, Transport::Udp))?;
-    let acceptor = match listener.protocol() {
+    let (address, udp) = udp.map_err(|source| BindError::new(address, Transport::Udp, key, source))?;
+
+    // `address` now has the port that the UDP sockets have chosen.
+    let (transport, acceptor) = match listener.protocol() {
         Protocol::Plain | Protocol::Tls | Protocol::Https => {
-            stream.map_or_else(|| bind_tcp(address), Socket::try_clone).map_err(failed(address, Transport::Tcp))?
+            (Transport::Tcp, activated_stream.map_or_else(|| bind_tcp(address), Socket::try_clone))
         }
-        Protocol::Quic => {
-            datagram.map_or_else(|| bind_quic(address), Socket::try_clone).map_err(failed(address, Transport::Udp))?
-        }
+        Protocol::Quic => (Transport::Udp, activated_datagram.map_or_else(|| bind_quic(address), Socket::try_clone)),
     };
+    let acceptor = acceptor.map_err(|source| BindError::new(address, transport, key, source))?;
+
     let address = acceptor.local_addr().ok().and_then(|bound| bound.as_socket()).unwrap_or(address);
     Ok(BoundListener {
         listener: Listener { address, ..listener.clone() },
@@ -236,6 +243,7 @@ impl BoundListener {
         let protocol = listener.protocol();
         let workers = udp.len();
         let mut tasks = JoinSet::new();
+
         // Queries in the sockets of systemd wait for the next process. The workers therefore answer until the last
         // connection has ended.
         let stop_workers = if is_activated { CancellationToken::new() } else { stop.child_token() };
@@ -246,6 +254,7 @@ impl BoundListener {
             let task = async move { worker?.supervise(stop).await };
             tasks.spawn(TaskExit::of(format!("udp {address} worker {number}"), task));
         }
+
         let service = random_seed().map(|seed| tcp::TcpService {
             protocol,
             tls: listener.tls.clone(),

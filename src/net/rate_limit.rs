@@ -175,6 +175,7 @@ impl RateLimiter {
         if self.rate.interval == 0 || outcome.has_valid_cookie || outcome.view != ViewClass::External {
             return action;
         }
+
         let network = hash_network(responder.client_address(index), self.seed);
         let now = self.now;
         let cost = self.rate.interval * self.sampling;
@@ -186,6 +187,7 @@ impl RateLimiter {
             bucket.full_at.store(now.wrapping_add(used + cost), Relaxed);
             return action;
         }
+
         cold_path();
         // The bucket stays empty until the network sends more slowly than the limit.
         if used < capacity {
@@ -220,15 +222,22 @@ impl RateLimiter {
             }
             None => {}
         }
-        (self.busy_at, self.sampling, self.until_counted) = (now, 1, 0);
+
+        // Every response is counted from now on, until no network has been busy for `BUSY_PERIOD`.
+        self.busy_at = now;
+        self.sampling = 1;
+        self.until_counted = 0;
+
         let class = Scope::Class(responder.response_class(index, outcome.rcode));
-        let [class, all] = [class, Scope::All].map(|scope| self.hasher.hash_one((network, scope)));
+        let class_key = self.hasher.hash_one((network, class));
+        let volume_key = self.hasher.hash_one((network, Scope::All));
         // Responses have at most 1,232 octets, so the product has less than 32 bits.
         let cost_of_octets = (interval * u32::from(length)) >> OCTETS_PER_TOKEN_LOG2;
         // The order matters: responses that exceed the limit of their class do not count for the others.
-        if self.take(class, interval, counters) && self.take(all, cost_of_octets.max(1), counters) {
+        if self.take(class_key, interval, counters) && self.take(volume_key, cost_of_octets.max(1), counters) {
             return action;
         }
+
         counters.set_limited_network(ClientNetwork::of(responder.client_address(index)).0);
         if limit.log_only {
             counters.count_limited(LimitAction::Sent);
@@ -248,11 +257,11 @@ impl RateLimiter {
 
     /// Takes tokens from the bucket of `key`, or returns false if too few are left. `cost` is the time to refill them.
     fn take(&self, key: u64, cost: u32, counters: &mut UdpCounters) -> bool {
-        let take = |full_at| {
+        let updated = self.bucket(key, counters).full_at.try_update(Relaxed, Relaxed, |full_at| {
             let used = used(full_at, self.now, self.horizon) + cost;
             (used <= self.rate.capacity).then(|| self.now.wrapping_add(used))
-        };
-        self.bucket(key, counters).full_at.try_update(Relaxed, Relaxed, take).is_ok()
+        });
+        updated.is_ok()
     }
 
     /// Returns the token bucket of `key`. If the key has no bucket yet, it takes over the least used one in its cache line.

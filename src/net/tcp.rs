@@ -18,7 +18,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::connection::TcpConnection;
-use self::responders::PooledResponder;
 pub use self::responders::ResponderPool;
 use crate::metrics::{CloseReason, Metrics};
 use crate::net::connections::{ClientKey, ConnectionPermit, Connections};
@@ -113,8 +112,11 @@ impl TcpService {
         permit: &ConnectionPermit,
         client: Option<SocketAddr>,
     ) -> Result<(), CloseReason> {
-        let key = || client.map_or(ClientKey::Proxy, |client| client_key(self, client.ip()));
-        (self.authenticates_clients() || permit.set_client(key())).then_some(()).ok_or(CloseReason::ClientLimit)
+        if self.authenticates_clients() {
+            return Ok(());
+        }
+        let key = client.map_or(ClientKey::Proxy, |client| client_key(self, client.ip()));
+        if permit.set_client(key) { Ok(()) } else { Err(CloseReason::ClientLimit) }
     }
 }
 
@@ -145,13 +147,17 @@ pub async fn serve(listener: TcpListener, service: TcpService, stop: Cancellatio
                     service.metrics.tcp().count_accept_error();
                     if !concerns_one_connection(&error) {
                         service.connections.evict_one();
-                        tokio::select! { () = sleep(ACCEPT_ERROR_PAUSE) => {}, () = stop.cancelled() => {} }
+                        tokio::select! {
+                            () = sleep(ACCEPT_ERROR_PAUSE) => {}
+                            () = stop.cancelled() => {}
+                        }
                     }
                 }
             },
         }
     }
-    // Connections that wait for a query do not wait for `stop` too, which would take several locks for each query.
+
+    // Wakes the connections that wait for a query. They do not watch `stop`, which would take several locks per query.
     service.connections.recheck_deadlines();
     let deadline = Instant::now() + FINAL_READ_TIMEOUT;
     // The next process accepts the connections that wait in systemd's socket.
@@ -167,6 +173,7 @@ pub async fn serve(listener: TcpListener, service: TcpService, stop: Cancellatio
         }
     }
     drop(listener);
+
     while let Some(ended) = tasks.join_next().await {
         report_panic(ended);
     }
@@ -201,9 +208,9 @@ pub(super) fn report_panic(ended: Result<(), tokio::task::JoinError>) {
 
 /// Returns the identity under which this client's connections count towards the per-client limit.
 fn client_key(service: &TcpService, client: IpAddr) -> ClientKey {
-    let view =
-        |pooled: &mut PooledResponder| pooled.reader.with(|table| table.view(service.policy.view, &client, false));
-    match service.responders.with_responder(view) {
+    let rule = service.policy.view;
+    let view = service.responders.with_responder(|pooled| pooled.reader.with(|table| table.view(rule, &client, false)));
+    match view {
         View::Internal(_) => ClientKey::Address(client),
         View::External => ClientKey::Network(super::network_of(client)),
     }

@@ -86,6 +86,7 @@ impl<H: Handler> UdpWorker<H> {
                 Err(error) => self.check_receive_error(error)?,
             }
         }
+
         for _ in 0..MAX_BATCHES_AT_STOP {
             match batch.receive(&self.socket, WaitMode::No) {
                 Ok(()) => self.handle(&mut batch),
@@ -101,7 +102,7 @@ impl<H: Handler> UdpWorker<H> {
             for _ in 0..RECEIVE_ATTEMPTS {
                 match batch.receive(&self.socket, WaitMode::No) {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                    other => return other,
+                    result => return result,
                 }
             }
         }

@@ -68,21 +68,29 @@ impl InterfaceAttachment {
         if !missing.is_empty() {
             return Err(XdpError::Capabilities(missing));
         }
+
         // This comes first, because each attempt to bind a socket can reset a queue of the interface.
         let link = reserve(interface.index, link)?;
         let copy = listeners.iter().flat_map(|listener| &listener.xdp).any(|xdp| xdp.copy)
             || interface.mtu > MAX_ZERO_COPY_MTU;
-        let bind = |queue| bind_socket(&interface, queue, copy);
-        let sockets = (0..interface.queues).map(bind).collect::<Result<Vec<_>, _>>()?;
+        let mut sockets = Vec::new();
+        for queue in 0..interface.queues {
+            sockets.push(bind_socket(&interface, queue, copy)?);
+        }
+
         let socket_map = Map::for_sockets(interface.queues).map_err(failed("create a BPF map"))?;
         let instructions = program::assemble(interface.mac, listeners, &socket_map);
         let program = Program::load(&instructions).map_err(failed("load the XDP program"))?;
         // The map is still empty, so the sockets get all queries until the workers run.
         link.replace(&program).map_err(failed("attach the XDP program"))?;
-        let queues = Vec::new();
-        let stopping = Arc::default();
-        let metrics = metrics.clone();
-        let mut attachment = InterfaceAttachment { interface, socket_map, queues, stopping, metrics };
+
+        let mut attachment = InterfaceAttachment {
+            interface,
+            socket_map,
+            queues: Vec::new(),
+            stopping: Arc::default(),
+            metrics: metrics.clone(),
+        };
         for socket in sockets {
             attachment.start_worker(socket, listeners, server).map_err(failed("start a worker"))?;
         }
@@ -124,10 +132,14 @@ impl InterfaceAttachment {
             Ok(_) | Err(XdpError::System(..)) => {}
             Err(error) => return Err(error),
         }
-        if let Some(worker) = self.queues.iter_mut().find_map(|queue| queue.worker.take_if(|w| w.is_finished())) {
-            let error = worker.join().ok().and_then(Result::err);
-            let error = error.unwrap_or_else(|| io::Error::other("a worker panicked; please report this"));
-            return Err(XdpError::System("send answers", error));
+        for queue in &mut self.queues {
+            if let Some(worker) = queue.worker.take_if(|worker| worker.is_finished()) {
+                let error = match worker.join() {
+                    Ok(Err(error)) => error,
+                    Ok(Ok(())) | Err(_) => io::Error::other("a worker panicked; please report this"),
+                };
+                return Err(XdpError::System("send answers", error));
+            }
         }
         Ok(())
     }
@@ -143,7 +155,8 @@ impl InterfaceAttachment {
                 (XdpCounter::FillRingEmpty, statistics.rx_fill_ring_empty_descs.unwrap_or_default()),
             ];
             for ((counter, total), counted) in totals.into_iter().zip(&mut queue.counted) {
-                self.metrics.add(counter, total.saturating_sub(std::mem::replace(counted, total)));
+                self.metrics.add(counter, total.saturating_sub(*counted));
+                *counted = total;
             }
         }
     }
@@ -190,6 +203,7 @@ fn reserve(interface: u32, link: &mut Option<Link>) -> Result<&Link, XdpError> {
     Ok(link.insert(new))
 }
 
+/// Returns a function that converts the error of a system call. `action` completes the words "cannot ...".
 fn failed(action: &'static str) -> impl FnOnce(io::Error) -> XdpError {
     move |error| XdpError::System(action, error)
 }

@@ -50,8 +50,10 @@ impl Map {
             flags: u64,
         }
         let socket = socket.map(|socket| socket.as_raw_fd());
-        let (command, value) =
-            socket.as_ref().map_or((MAP_DELETE_ELEM, 0), |socket| (MAP_UPDATE_ELEM, address(socket)));
+        let (command, value) = match &socket {
+            Some(descriptor) => (MAP_UPDATE_ELEM, address(descriptor)),
+            None => (MAP_DELETE_ELEM, 0),
+        };
         let mut arguments = Arguments { map: [number(&self.0), 0], key: address(&queue), value, flags: 0 };
         // SAFETY: the kernel only reads the key and the value, which have 32 bits in such a map.
         unsafe { run(command, &mut arguments) }.map(drop)
@@ -98,18 +100,22 @@ pub struct Program(OwnedFd);
 impl Program {
     /// Loads a program. If the kernel's verifier rejects it, the error has the end of the verifier's log.
     pub fn load(instructions: &[Instruction]) -> io::Result<Program> {
-        load_with_log(instructions, &mut []).or_else(|error| {
-            // The log makes loading slow, so only a second attempt has it.
-            let mut log = vec![0; 1 << 20];
-            load_with_log(instructions, &mut log).map_err(|_| {
-                let log = String::from_utf8_lossy(&log);
-                // The last line has only statistics.
-                match log.trim_end_matches('\0').lines().rev().find(|line| !line.starts_with("processed ")) {
-                    Some(reason) => io::Error::new(error.kind(), format!("{error}; the verifier reports: {reason}")),
-                    None => error,
-                }
-            })
-        })
+        let error = match load_with_log(instructions, &mut []) {
+            Ok(program) => return Ok(program),
+            Err(error) => error,
+        };
+
+        // The log makes loading slow, so only a second attempt has it.
+        let mut log = vec![0; 1 << 20];
+        if let Ok(program) = load_with_log(instructions, &mut log) {
+            return Ok(program);
+        }
+        let log = String::from_utf8_lossy(&log);
+        // The last line has only statistics.
+        match log.trim_end_matches('\0').lines().rev().find(|line| !line.starts_with("processed ")) {
+            Some(reason) => Err(io::Error::new(error.kind(), format!("{error}; the verifier reports: {reason}"))),
+            None => Err(error),
+        }
     }
 }
 

@@ -7,6 +7,7 @@ pub(super) const SOURCE_MAC: usize = 6;
 pub(super) const ETHER_TYPE: usize = 12;
 pub(super) const IP: usize = 14;
 /// Offsets of fields in the UDP header, and its length.
+const SOURCE_PORT: usize = 0;
 pub(super) const DESTINATION_PORT: usize = 2;
 pub(super) const UDP_LENGTH: usize = 4;
 const UDP_CHECKSUM: usize = 6;
@@ -100,31 +101,43 @@ impl Layout {
     #[inline(always)]
     fn parse<'a>(&self, frame: &'a [u8]) -> Result<Packet<'a>, FrameError> {
         let headers = frame.get(..self.message()).ok_or(FrameError::Short)?;
-        let field = |at: usize| [headers[self.udp + at], headers[self.udp + at + 1]];
-        let end = self.udp + usize::from(u16::from_be_bytes(field(UDP_LENGTH)));
+        let end = self.udp + usize::from(u16::from_be_bytes(self.udp_field(headers, UDP_LENGTH)));
         let message = frame.get(self.message()..end).ok_or(FrameError::Short)?;
+
         let pseudo_header = self.pseudo_header_sum(headers);
-        let is_udp_intact = match u16::from_ne_bytes(field(UDP_CHECKSUM)) {
+        let is_udp_intact = match u16::from_ne_bytes(self.udp_field(headers, UDP_CHECKSUM)) {
+            // Only IPv4 permits UDP without a checksum.
             0 => self.is_ipv4,
             // A sender on this host leaves the rest of the sum to the hardware, which a veth interface does not have.
             checksum if checksum == fold(pseudo_header) => true,
             _ => fold(pseudo_header + sum(&frame[self.udp..end])) == u16::MAX,
         };
-        if !is_udp_intact || self.is_ipv4 && fold(sum(&headers[IP..self.udp])) != u16::MAX {
+        if !is_udp_intact || (self.is_ipv4 && fold(sum(&headers[IP..self.udp])) != u16::MAX) {
             return Err(FrameError::Checksum);
         }
-        let address = |at: usize, port: usize| {
-            let ip = match self.is_ipv4 {
-                true => IpAddr::from(std::array::from_fn::<u8, 4, _>(|n| headers[at + n])),
-                false => IpAddr::from(std::array::from_fn::<u8, 16, _>(|n| headers[at + n])),
-            };
-            SocketAddr::new(ip, u16::from_be_bytes(field(port)))
-        };
+
         Ok(Packet {
-            source: address(self.source, 0),
-            destination: address(self.destination, DESTINATION_PORT),
+            source: self.socket_address(headers, self.source, SOURCE_PORT),
+            destination: self.socket_address(headers, self.destination, DESTINATION_PORT),
             message,
         })
+    }
+
+    /// Returns the 16-bit field at `offset` in the UDP header.
+    #[inline(always)]
+    fn udp_field(&self, headers: &[u8], offset: usize) -> [u8; 2] {
+        [headers[self.udp + offset], headers[self.udp + offset + 1]]
+    }
+
+    /// Reads the IP address at `ip_offset` in the frame, and the port at `port_offset` in the UDP header.
+    #[inline(always)]
+    fn socket_address(&self, headers: &[u8], ip_offset: usize, port_offset: usize) -> SocketAddr {
+        let ip = if self.is_ipv4 {
+            IpAddr::from(std::array::from_fn::<u8, 4, _>(|n| headers[ip_offset + n]))
+        } else {
+            IpAddr::from(std::array::from_fn::<u8, 16, _>(|n| headers[ip_offset + n]))
+        };
+        SocketAddr::new(ip, u16::from_be_bytes(self.udp_field(headers, port_offset)))
     }
 
     #[inline(always)]
@@ -135,18 +148,19 @@ impl Layout {
             let (first, second) = headers[at..at + 2 * length].split_at_mut(length);
             first.swap_with_slice(second);
         }
-        let set = |headers: &mut [u8], at: usize, value: [u8; 2]| headers[at..at + 2].copy_from_slice(&value);
+
         let udp_length = UDP_HEADER + message.len();
         headers[IP..self.source].copy_from_slice(self.reply_header);
-        set(headers, self.length, ((udp_length + self.extra_length) as u16).to_be_bytes());
+        set_field(headers, self.length, ((udp_length + self.extra_length) as u16).to_be_bytes());
         if self.is_ipv4 {
-            set(headers, IPV4_CHECKSUM, (!fold(sum(&headers[IP..self.udp]))).to_ne_bytes());
+            set_field(headers, IPV4_CHECKSUM, (!fold(sum(&headers[IP..self.udp]))).to_ne_bytes());
         }
-        set(headers, self.udp + UDP_LENGTH, (udp_length as u16).to_be_bytes());
-        set(headers, self.udp + UDP_CHECKSUM, [0, 0]);
+
+        set_field(headers, self.udp + UDP_LENGTH, (udp_length as u16).to_be_bytes());
+        set_field(headers, self.udp + UDP_CHECKSUM, [0, 0]);
         let checksum = !fold(self.pseudo_header_sum(headers) + sum(&headers[self.udp..]) + sum(message));
         // 0 would mean that there is no checksum.
-        set(headers, self.udp + UDP_CHECKSUM, if checksum == 0 { [0xff; 2] } else { checksum.to_ne_bytes() });
+        set_field(headers, self.udp + UDP_CHECKSUM, if checksum == 0 { [0xff; 2] } else { checksum.to_ne_bytes() });
         self.udp + udp_length
     }
 
@@ -160,6 +174,11 @@ impl Layout {
     fn pseudo_header_sum(&self, headers: &[u8]) -> u64 {
         sum(&headers[self.source..self.udp]) + u64::from(UDP_WORD) + sum(&headers[self.udp + UDP_LENGTH..][..2])
     }
+}
+
+#[inline(always)]
+fn set_field(headers: &mut [u8], offset: usize, value: [u8; 2]) {
+    headers[offset..offset + 2].copy_from_slice(&value);
 }
 
 /// Adds up `octets` for the Internet checksum; `fold` reduces the result to 16 bits. The words are read in the host's byte

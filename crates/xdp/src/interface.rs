@@ -4,6 +4,7 @@
 
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
+use std::ptr::null_mut;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -36,17 +37,13 @@ pub struct DriverFeatures {
 impl Interface {
     /// Returns the interface with this name, or the reason why it cannot have XDP.
     pub fn find(name: &str) -> Result<Interface, XdpError> {
-        let failed = |error: io::Error| match error.raw_os_error() {
-            Some(libc::ENODEV) => XdpError::NoInterface,
-            _ => XdpError::System("read the properties of the interface", error),
-        };
-        // SAFETY: these commands use no further data.
-        let read = |command| unsafe { ioctl(name, command, std::ptr::null_mut()) }.map_err(failed);
-        let index = read(libc::SIOCGIFINDEX)?;
-        let address = read(libc::SIOCGIFHWADDR)?;
-        let mtu = read(libc::SIOCGIFMTU)?;
-        // SAFETY: each command has set its field of the union.
-        let (index, address, mtu) = unsafe { (index.ifru_ifindex as u32, address.ifru_hwaddr, mtu.ifru_mtu as u32) };
+        // SAFETY: the command uses no further data, and sets this field of the union.
+        let index = unsafe { ioctl(name, libc::SIOCGIFINDEX, null_mut()).map_err(unreadable)?.ifru_ifindex } as u32;
+        // SAFETY: as above.
+        let address = unsafe { ioctl(name, libc::SIOCGIFHWADDR, null_mut()).map_err(unreadable)?.ifru_hwaddr };
+        // SAFETY: as above.
+        let mtu = unsafe { ioctl(name, libc::SIOCGIFMTU, null_mut()).map_err(unreadable)?.ifru_mtu } as u32;
+
         if address.sa_family != libc::ARPHRD_ETHER {
             return Err(XdpError::NotEthernet);
         }
@@ -57,7 +54,7 @@ impl Interface {
             // In `struct ethtool_channels`, these are the numbers of receive-only and of combined channels.
             Ok(channels) => (channels[5] + channels[8]).max(1),
             Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => 1,
-            Err(error) => return Err(failed(error)),
+            Err(error) => return Err(unreadable(error)),
         };
         Ok(Interface { index, mac: std::array::from_fn(|n| address.sa_data[n] as u8), mtu, queues })
     }
@@ -69,14 +66,27 @@ impl Interface {
         const NETDEV_A_DEV_XDP_FEATURES: u16 = 3;
         const BASIC_AND_REDIRECT: u64 = 1 | 2;
         const ZERO_COPY: u64 = 8;
+
+        // The kernel assigns the number of the family at run time.
         let control = libc::GENL_ID_CTRL as u16;
         let get = libc::CTRL_CMD_GETFAMILY as u8;
         let name = (libc::CTRL_ATTR_FAMILY_NAME as u16, &b"netdev\0\0"[..]);
         let family = u16::from_ne_bytes(netlink(control, get, name, libc::CTRL_ATTR_FAMILY_ID as u16)?);
+
         let index = (NETDEV_A_DEV_IFINDEX, &self.index.to_ne_bytes()[..]);
         let bits = u64::from_ne_bytes(netlink(family, NETDEV_CMD_DEV_GET, index, NETDEV_A_DEV_XDP_FEATURES)?);
-        let has = |features| bits & features == features;
-        Some(DriverFeatures { driver_mode: has(BASIC_AND_REDIRECT), zero_copy: has(ZERO_COPY) })
+        Some(DriverFeatures {
+            driver_mode: bits & BASIC_AND_REDIRECT == BASIC_AND_REDIRECT,
+            zero_copy: bits & ZERO_COPY != 0,
+        })
+    }
+}
+
+/// Converts the error of an ioctl that reads a property of an interface.
+fn unreadable(error: io::Error) -> XdpError {
+    match error.raw_os_error() {
+        Some(libc::ENODEV) => XdpError::NoInterface,
+        _ => XdpError::System("read the properties of the interface", error),
     }
 }
 
@@ -84,7 +94,8 @@ impl Interface {
 pub fn driver_name(interface: &str) -> Option<String> {
     // In `struct ethtool_drvinfo`, 32 octets of text follow the command.
     let info = ethtool(interface, ETHTOOL_GDRVINFO).ok()?;
-    Some(info[1..9].iter().flat_map(|word| word.to_ne_bytes()).take_while(|c| *c != 0).map(char::from).collect())
+    let octets = info[1..9].iter().flat_map(|word| word.to_ne_bytes());
+    Some(octets.take_while(|octet| *octet != 0).map(char::from).collect())
 }
 
 /// Runs the ethtool command `ETHTOOL_GDRVINFO` or `ETHTOOL_GCHANNELS` for an interface, and returns the filled structure.
@@ -105,7 +116,9 @@ unsafe fn ioctl(name: &str, command: libc::c_ulong, data: *mut u32) -> io::Resul
     let socket = Socket::new(Domain::UNIX, Type::DGRAM, None)?;
     // SAFETY: zeros are valid for all fields.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
-    request.ifr_name[..libc::IFNAMSIZ - 1].iter_mut().zip(name.bytes()).for_each(|(c, octet)| *c = octet as _);
+    for (target, octet) in request.ifr_name[..libc::IFNAMSIZ - 1].iter_mut().zip(name.bytes()) {
+        *target = octet as _;
+    }
     request.ifr_ifru.ifru_data = data.cast();
     // SAFETY: the kernel writes only to `request` and `data`.
     match unsafe { libc::ioctl(socket.as_raw_fd(), command as _, &raw mut request) } {
@@ -121,21 +134,28 @@ fn netlink<const N: usize>(family: u16, command: u8, (kind, value): (u16, &[u8])
     const HEADERS: usize = 20;
     let protocol = Protocol::from(libc::NETLINK_GENERIC);
     let mut socket = Socket::new(Domain::from(libc::AF_NETLINK), Type::RAW.nonblocking(), Some(protocol)).ok()?;
+
     let attribute = [&(4 + value.len() as u16).to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
     let length = ((HEADERS + attribute.len()) as u32).to_ne_bytes();
     let flags = (libc::NLM_F_REQUEST as u16).to_ne_bytes();
+    // `nlmsghdr` ends with a sequence number and a port ID, both 0. `genlmsghdr` has the command and version 1.
     let request = [&length[..], &family.to_ne_bytes(), &flags, &[0; 8], &[command, 1, 0, 0], &attribute];
     // The kernel queues the response before the call returns.
     socket.write_all(&request.concat()).ok()?;
+
     let mut response = [0; 4096];
     let length = socket.read(&mut response).ok()?;
-    // An error has another type.
-    let mut rest = response.get(HEADERS..length).filter(|_| response[4..6] == family.to_ne_bytes())?;
+    let mut rest = response.get(HEADERS..length)?;
+    // The message type of a response is the family, unless it reports an error.
+    if response[4..6] != family.to_ne_bytes() {
+        return None;
+    }
     loop {
-        let &[a, b, c, d] = rest.first_chunk()?;
-        let length = usize::from(u16::from_ne_bytes([a, b]));
+        // Each attribute starts with its length and its type, and is padded to a multiple of 4 octets.
+        let header: &[u8; 4] = rest.first_chunk()?;
+        let length = usize::from(u16::from_ne_bytes([header[0], header[1]]));
         let value = rest.get(4..length)?;
-        if u16::from_ne_bytes([c, d]) == wanted {
+        if u16::from_ne_bytes([header[2], header[3]]) == wanted {
             return value.try_into().ok();
         }
         rest = rest.get(length.next_multiple_of(4)..)?;

@@ -73,9 +73,13 @@ impl XdpService {
         }
     }
 
+    /// Runs `request` on the supervisor's thread, and waits for its result. Returns `None` if that thread has ended.
     fn call<T: Send + 'static>(&self, request: impl FnOnce(&mut Supervisor) -> T + Send + 'static) -> Option<T> {
         let (sender, result) = mpsc::channel();
-        self.send(move |supervisor| drop(sender.send(request(supervisor))));
+        self.send(move |supervisor| {
+            // Sending cannot fail, because the caller waits for the result.
+            let _ = sender.send(request(supervisor));
+        });
         result.recv().ok()
     }
 

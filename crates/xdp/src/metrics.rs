@@ -38,6 +38,10 @@ impl XdpMetrics {
         self.counters[counter as usize].fetch_add(count, Relaxed);
     }
 
+    fn count(&self, counter: XdpCounter) -> u64 {
+        self.counters[counter as usize].load(Relaxed)
+    }
+
     /// Sets the number of queues with a worker.
     pub(crate) fn set_queues(&self, queues: u32, is_zero_copy: bool) {
         self.queues.store(queues, Relaxed);
@@ -47,17 +51,21 @@ impl XdpMetrics {
     /// Adds the current values to a scrape.
     pub fn write(&self, scrape: &mut Scrape) {
         let interface = ("interface", self.interface.as_str());
-        let count = |counter: XdpCounter| self.counters[counter as usize].load(Relaxed);
         let help = "Receive queues that XDP serves; 0 while the sockets answer instead.";
         scrape.gauge("signpost_xdp_queues", help, &[interface], u64::from(self.queues.load(Relaxed)));
         let help = "1 if the driver and the workers exchange frames without copies.";
         scrape.gauge("signpost_xdp_zero_copy", help, &[interface], u64::from(self.is_zero_copy.load(Relaxed)));
         let help = "Failed attempts to start XDP, and failures while it was running.";
-        scrape.counter("signpost_xdp_attach_failures_total", help, &[interface], count(XdpCounter::AttachFailures));
+        scrape.counter(
+            "signpost_xdp_attach_failures_total",
+            help,
+            &[interface],
+            self.count(XdpCounter::AttachFailures),
+        );
         let help = "Packets that XDP workers have received.";
-        scrape.counter("signpost_xdp_packets_total", help, &[interface], count(XdpCounter::Packets));
+        scrape.counter("signpost_xdp_packets_total", help, &[interface], self.count(XdpCounter::Packets));
         let help = "Times that the kernel found no free buffer for a frame.";
-        scrape.counter("signpost_xdp_fill_ring_empty_total", help, &[interface], count(XdpCounter::FillRingEmpty));
+        scrape.counter("signpost_xdp_fill_ring_empty_total", help, &[interface], self.count(XdpCounter::FillRingEmpty));
         for (reason, counter) in [
             ("checksum", XdpCounter::Checksum),
             ("rx_ring_full", XdpCounter::RxRingFull),
@@ -67,7 +75,7 @@ impl XdpMetrics {
         ] {
             let help =
                 "Frames that the XDP program passed to Signpost, but that were dropped before they were answered.";
-            scrape.counter("signpost_xdp_dropped_total", help, &[interface, ("reason", reason)], count(counter));
+            scrape.counter("signpost_xdp_dropped_total", help, &[interface, ("reason", reason)], self.count(counter));
         }
     }
 }

@@ -21,12 +21,16 @@ pub(super) fn assemble(mac: [u8; 6], listeners: &[Listener], sockets: &Map) -> V
     let mut code = Assembler::default();
     let pass = code.label();
     let redirect = code.label();
+
+    // R1 has the context, and is needed for other values below.
     code.set(R6, R1);
     load_frame(&mut code, IPV4.message(), pass);
+    // The kernel gets frames that are too long or have another destination.
     code.set(R4, R2).add(R4, MAX_FRAME + 1).jump_if(R4, AtMost, R3, pass);
     code.jump_unless_octets(in_frame(0), &mac, R4, pass);
     // The lowest bit marks a multicast address.
     code.load(U8, R4, in_frame(SOURCE_MAC)).jump_if(R4, HasBits, 1, pass);
+
     for layout in [&IPV4, &IPV6] {
         let other_version = code.label();
         code.jump_unless_octets(in_frame(ETHER_TYPE), &layout.ether_type, R4, other_version);
@@ -44,6 +48,7 @@ pub(super) fn assemble(mac: [u8; 6], listeners: &[Listener], sockets: &Map) -> V
         }
         code.jump(pass).place(other_version);
     }
+
     code.place(pass).exit_with(XdpAction::Pass);
     // The third argument is the action if the queue has no socket.
     code.place(redirect).set_map(R1, sockets).load(U32, R2, (R6, context::RX_QUEUE_INDEX));
@@ -72,6 +77,7 @@ fn check_headers(code: &mut Assembler, layout: &Layout, pass: JumpLabel) {
     }
     // The source port.
     code.load(U16, R4, in_frame(layout.udp)).jump_if(R4, Equal, 0, pass);
+    // The lengths in the UDP header and in the IP header must agree.
     code.load(U16, R4, in_frame(layout.udp + UDP_LENGTH)).convert_u16(R4).add(R4, layout.extra_length as i32);
     code.load(U16, R5, in_frame(layout.length)).convert_u16(R5).jump_if(R4, NotEqual, R5, pass);
 }

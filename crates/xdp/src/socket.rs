@@ -79,6 +79,7 @@ impl XdpSocket {
         sockopt::set_xdp_tx_ring_size(&handle, CHUNKS)?;
         sockopt::set_xdp_umem_completion_ring_size(&handle, CHUNKS)?;
         sockopt::set_xdp_rx_ring_size(&handle, RECEIVE_ENTRIES)?;
+
         let offsets = sockopt::xdp_mmap_offsets(&handle)?;
         let mut socket = XdpSocket {
             fill: Ring::new(&handle, XDP_UMEM_PGOFF_FILL_RING, offsets.fr)?,
@@ -88,8 +89,13 @@ impl XdpSocket {
             handle,
             memory,
         };
-        (0..LOCKED_MEMORY).step_by(CHUNK_SIZE).for_each(|start| socket.fill.push(start as u64));
+
+        // All chunks start in the fill ring, so that the kernel can receive into them.
+        for start in (0..LOCKED_MEMORY).step_by(CHUNK_SIZE) {
+            socket.fill.push(start as u64);
+        }
         socket.fill.publish_pushed();
+
         let mut flags = SocketAddrXdpFlags::XDP_USE_NEED_WAKEUP;
         flags.set(SocketAddrXdpFlags::XDP_COPY, copy);
         rustix::net::bind(&socket.handle, &SocketAddrXdp::new(flags, interface, queue))?;
@@ -117,7 +123,9 @@ impl XdpSocket {
     /// Starts to load the headers and the question of a frame into the CPU's cache.
     #[inline]
     pub fn prefetch(&mut self, frame: &Frame) {
-        self.octets(frame).iter().step_by(64).take(2).for_each(|octet| prefetch(octet));
+        for cache_line in self.octets(frame).iter().step_by(64).take(2) {
+            prefetch(cache_line);
+        }
     }
 
     /// Queues a frame for the next [`flush`](Self::flush).
@@ -141,11 +149,13 @@ impl XdpSocket {
         let mut waiting = self.transmit.unconsumed();
         while waiting > 0 && self.transmit.needs_wakeup() {
             self.handle.start_transmission()?;
-            let before = std::mem::replace(&mut waiting, self.transmit.unconsumed());
+            let before = waiting;
+            waiting = self.transmit.unconsumed();
             if waiting == before {
                 break;
             }
         }
+
         while let Some(start) = self.completion.pop() {
             // The kernel rounds the offset down to the start of the chunk.
             self.fill.push(start);
@@ -220,8 +230,11 @@ impl<T: Copy, const ENTRIES: u32> Ring<T, ENTRIES> {
         if self.position == self.produced {
             self.produced = self.field(self.offsets.producer).load(Ordering::Acquire);
         }
+        if self.position == self.produced {
+            return None;
+        }
         // SAFETY: the kernel has written the entry, and does not change it before `publish_popped`.
-        (self.position != self.produced).then(|| unsafe { self.advance().read() })
+        Some(unsafe { self.advance().read() })
     }
 
     /// Returns the entry at the current position, and moves on to the next.
@@ -247,8 +260,8 @@ impl<T: Copy, const ENTRIES: u32> Ring<T, ENTRIES> {
 
     /// Reports whether the kernel only looks at this ring after a system call.
     fn needs_wakeup(&self) -> bool {
-        let has_flag = |flags| self.field(flags).load(Ordering::Relaxed) & libc::XDP_RING_NEED_WAKEUP != 0;
-        self.offsets.flags.is_none_or(has_flag)
+        let Some(flags) = self.offsets.flags else { return true };
+        self.field(flags).load(Ordering::Relaxed) & libc::XDP_RING_NEED_WAKEUP != 0
     }
 
     #[inline]

@@ -60,8 +60,8 @@ impl Supervisor {
     pub fn run(mut self, requests: &Receiver<Request>) {
         loop {
             let due = self.interfaces.values().filter_map(|interface| interface.due).min();
-            match requests.recv_timeout(due.map_or(Duration::MAX, |due| due.saturating_duration_since(Instant::now())))
-            {
+            let timeout = due.map_or(Duration::MAX, |due| due.saturating_duration_since(Instant::now()));
+            match requests.recv_timeout(timeout) {
                 Ok(request) => request(&mut self),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -82,25 +82,19 @@ impl Supervisor {
                 wanted.entry(&xdp.interface).or_default().push(listener.clone());
             }
         }
+
         self.interfaces.retain(|name, _| wanted.contains_key(name.as_str()));
         for (name, listeners) in wanted {
             let interface = self.interfaces.entry(name.to_owned()).or_insert_with(|| {
                 let metrics = Arc::new(XdpMetrics::new(name));
                 self.server.export(&metrics);
-                Supervised {
-                    listeners: Vec::new(),
-                    attachment: None,
-                    link: None,
-                    metrics,
-                    due: None,
-                    retry_delay: MIN_RETRY_DELAY,
-                    attached_at: Instant::now(),
-                    logged_error: None,
-                }
+                Supervised::new(metrics)
             });
             if interface.listeners != listeners || interface.due.is_none() {
-                (interface.attachment, interface.listeners) = (None, listeners);
-                (interface.due, interface.retry_delay) = (Some(Instant::now()), MIN_RETRY_DELAY);
+                interface.attachment = None;
+                interface.listeners = listeners;
+                interface.due = Some(Instant::now());
+                interface.retry_delay = MIN_RETRY_DELAY;
             }
         }
     }
@@ -108,13 +102,28 @@ impl Supervisor {
     pub fn suspend(&mut self, addresses: &[SocketAddr]) {
         for interface in self.interfaces.values_mut() {
             if interface.listeners.iter().any(|listener| addresses.contains(&listener.address)) {
-                (interface.attachment, interface.due) = (None, None);
+                interface.attachment = None;
+                interface.due = None;
             }
         }
     }
 }
 
 impl Supervised {
+    /// Creates the state of a suspended interface without listeners.
+    fn new(metrics: Arc<XdpMetrics>) -> Supervised {
+        Supervised {
+            listeners: Vec::new(),
+            attachment: None,
+            link: None,
+            metrics,
+            due: None,
+            retry_delay: MIN_RETRY_DELAY,
+            attached_at: Instant::now(),
+            logged_error: None,
+        }
+    }
+
     /// Checks that XDP still works on the interface `name`, or tries to start it. Returns the time until the next call.
     fn maintain(&mut self, name: &str, server: &Arc<dyn XdpHost>) -> Duration {
         let result = match &mut self.attachment {
@@ -123,10 +132,12 @@ impl Supervised {
         };
         let Err(error) = result else {
             if self.attached_at.elapsed() > PROBATION {
-                (self.retry_delay, self.logged_error) = (MIN_RETRY_DELAY, None);
+                self.retry_delay = MIN_RETRY_DELAY;
+                self.logged_error = None;
             }
             return CHECK_INTERVAL;
         };
+
         self.attachment = None;
         let delay = self.retry_delay;
         self.retry_delay = MAX_RETRY_DELAY.min(2 * delay);
@@ -148,7 +159,8 @@ impl Supervised {
     fn attach(&mut self, name: &str, server: &Arc<dyn XdpHost>) -> Result<(), XdpError> {
         let attachment = InterfaceAttachment::start(name, &self.listeners, &mut self.link, server, &self.metrics)?;
         info!(queues = attachment.queues(), zero_copy = attachment.is_zero_copy(), "XDP is active on {name}");
-        (self.attachment, self.attached_at) = (Some(attachment), Instant::now());
+        self.attachment = Some(attachment);
+        self.attached_at = Instant::now();
         Ok(())
     }
 }

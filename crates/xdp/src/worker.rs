@@ -66,14 +66,12 @@ impl Worker {
         server: &dyn XdpHost,
         metrics: Arc<XdpMetrics>,
     ) -> io::Result<Worker> {
-        let queue = |listener: &Listener| {
+        let mut queues = Vec::new();
+        for listener in listeners {
             let handler = server.handler(listener)?;
-            let slot = FrameSlot { buffer: [0; SLOT_SIZE], source: None, length: 0, reply_length: None };
-            let batch = FrameBatch { slots: vec![slot; BATCH].into(), frames: Vec::with_capacity(BATCH) };
-            Ok(ListenerQueue { address: listener.address, handler, batch })
-        };
-        let listeners = listeners.iter().map(queue).collect::<io::Result<_>>()?;
-        Ok(Worker { socket, listeners, frames: Vec::with_capacity(BATCH), metrics, batches: 0 })
+            queues.push(ListenerQueue { address: listener.address, handler, batch: FrameBatch::new() });
+        }
+        Ok(Worker { socket, listeners: queues, frames: Vec::with_capacity(BATCH), metrics, batches: 0 })
     }
 
     /// Runs until `stopping` is set, then answers the remaining frames. Returns an error if the socket is unusable.
@@ -83,7 +81,11 @@ impl Worker {
             if deadline.is_none() && stopping.load(Ordering::Acquire) {
                 deadline = Some(Instant::now() + MAX_STOP_TIME);
             }
-            self.frames.extend(std::iter::from_fn(|| self.socket.receive()).take(BATCH));
+            while self.frames.len() < BATCH
+                && let Some(frame) = self.socket.receive()
+            {
+                self.frames.push(frame);
+            }
             if !self.frames.is_empty() {
                 self.handle_batch()?;
                 continue;
@@ -101,6 +103,7 @@ impl Worker {
         self.batches = self.batches.wrapping_add(1);
         self.metrics.add(XdpCounter::Packets, self.frames.len() as u64);
         self.distribute_frames();
+
         let mut answers = 0;
         for ListenerQueue { handler, batch, .. } in &mut self.listeners {
             if batch.frames.is_empty() {
@@ -118,6 +121,7 @@ impl Worker {
                 }
             }
         }
+
         self.socket.flush()?;
         if let Some(started) = started {
             self.listeners[0].handler.record_duration(answers, started.elapsed());
@@ -127,16 +131,15 @@ impl Worker {
 
     /// Copies the query of each received frame into the batch of its listener.
     fn distribute_frames(&mut self) {
-        self.frames.iter().for_each(|frame| self.socket.prefetch(frame));
+        for frame in &self.frames {
+            self.socket.prefetch(frame);
+        }
         for frame in self.frames.drain(..) {
             let found = match frame::parse(&self.socket.octets(&frame)[..frame.length]) {
-                Ok(packet) => {
-                    let ip = packet.destination.ip();
-                    let port = packet.destination.port();
-                    // The address of a listener can also have a scope.
-                    let number = self.listeners.iter().position(|l| l.address.ip() == ip && l.address.port() == port);
-                    number.map(|number| (number, packet)).ok_or(XdpCounter::RxInvalid)
-                }
+                Ok(packet) => match find_listener(&self.listeners, packet.destination) {
+                    Some(number) => Ok((number, packet)),
+                    None => Err(XdpCounter::RxInvalid),
+                },
                 Err(FrameError::Checksum) => Err(XdpCounter::Checksum),
                 Err(FrameError::Short) => Err(XdpCounter::RxInvalid),
             };
@@ -145,7 +148,9 @@ impl Worker {
                     let batch = &mut self.listeners[number].batch;
                     let slot = &mut batch.slots[batch.frames.len()];
                     slot.buffer[..packet.message.len()].copy_from_slice(packet.message);
-                    (slot.source, slot.length, slot.reply_length) = (Some(packet.source), packet.message.len(), None);
+                    slot.source = Some(packet.source);
+                    slot.length = packet.message.len();
+                    slot.reply_length = None;
                     batch.frames.push(frame);
                 }
                 Err(counter) => {
@@ -154,6 +159,21 @@ impl Worker {
                 }
             }
         }
+    }
+}
+
+/// Returns the index of the listener at `destination`. It ignores the scope of a listener's address, because frames have none.
+#[inline]
+fn find_listener(listeners: &[ListenerQueue], destination: SocketAddr) -> Option<usize> {
+    listeners
+        .iter()
+        .position(|listener| listener.address.ip() == destination.ip() && listener.address.port() == destination.port())
+}
+
+impl FrameBatch {
+    fn new() -> FrameBatch {
+        let slot = FrameSlot { buffer: [0; SLOT_SIZE], source: None, length: 0, reply_length: None };
+        FrameBatch { slots: vec![slot; BATCH].into(), frames: Vec::with_capacity(BATCH) }
     }
 }
 
@@ -187,7 +207,8 @@ impl DatagramBatch for FrameBatch {
     #[inline]
     fn replace(&mut self, index: usize, source: SocketAddr, length: usize) {
         let slot = &mut self.slots[index];
-        (slot.source, slot.length) = (Some(source), length);
+        slot.source = Some(source);
+        slot.length = length;
     }
 
     #[inline]

@@ -75,19 +75,25 @@ impl DriverStatus {
     /// readers. Blocks. If the driver does not respond within [`MAX_SCRAPE_WAIT`], its previous values are used.
     pub fn scrape(&self) -> Scrape {
         let mut published = self.lock();
-        let wait = MAX_SCRAPE_WAIT.saturating_sub(published.requested_at.get_or_insert_with(Instant::now).elapsed());
+        // The time limit starts with the oldest unserved scrape, so a stopped driver does not delay each later one.
+        let requested_at = *published.requested_at.get_or_insert_with(Instant::now);
+        let wait = MAX_SCRAPE_WAIT.saturating_sub(requested_at.elapsed());
         let previous = published.metrics.clone();
         self.metrics_requested.notify_one();
-        let is_old = |published: &mut Published| Arc::ptr_eq(&published.metrics, &previous);
-        let waited = self.metrics_published.wait_timeout_while(published, wait, is_old);
+        let waited = self
+            .metrics_published
+            .wait_timeout_while(published, wait, |published| Arc::ptr_eq(&published.metrics, &previous));
         let (published, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let metrics = published.metrics.clone();
         let clusters = published.clusters.clone();
         drop(published);
+
         let mut scrape = Scrape::clone(&metrics);
         let help = "Cluster updates that wait for processing.";
         scrape.gauge("signpost_update_queue_length", help, &[], self.queued_updates.load(Relaxed));
-        clusters.iter().for_each(|cluster| write_source_metrics(cluster.name.as_str(), &cluster.source, &mut scrape));
+        for cluster in &clusters {
+            write_source_metrics(cluster.name.as_str(), &cluster.source, &mut scrape);
+        }
         for PublishedCluster { name, source, .. } in clusters.iter().filter(|cluster| cluster.is_peer) {
             let help = "1 while this instance receives the stream of a cluster's peer.";
             scrape.gauge("signpost_peer_link_up", help, &[("cluster", name.as_str())], link_problem(source).is_none());
@@ -110,7 +116,8 @@ impl DriverStatus {
     /// Stores the driver's metrics, and wakes the scrapes that wait for them.
     pub(super) fn publish_metrics(&self, scrape: Scrape) {
         let mut published = self.lock();
-        (published.metrics, published.requested_at) = (Arc::new(scrape), None);
+        published.metrics = Arc::new(scrape);
+        published.requested_at = None;
         self.metrics_published.notify_all();
     }
 

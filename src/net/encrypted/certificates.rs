@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use signpost_core::metrics::Scrape;
 use signpost_core::settings::{Listener, Protocol, TlsSettings};
 use signpost_kube::Expiry;
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::crypto::ring::{Ticketer, default_provider};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor, UnixTime, alg_id};
@@ -130,13 +131,17 @@ impl Certificates {
         let mut all = BTreeMap::new();
         let now = Timestamp::now();
         for (settings, Entry { identity, .. }) in self.0.load().iter() {
-            let own = Expiry::of_certificate("certificate", &identity.certificate, now);
+            if let Some(expiry) = Expiry::of_certificate("certificate", &identity.certificate, now) {
+                all.insert(settings.certificate.display().to_string(), expiry);
+            }
             // During a rotation, the file has the old and the new authority.
             let authorities =
                 identity.authorities.iter().filter_map(|der| Expiry::of_certificate("authority", der, now));
-            let authority = settings.client_ca.as_ref().zip(authorities.max_by_key(|expiry| expiry.at));
-            let found = own.map(|own| (&settings.certificate, own)).into_iter().chain(authority);
-            all.extend(found.map(|(file, expiry)| (file.display().to_string(), expiry)));
+            if let Some(file) = &settings.client_ca
+                && let Some(latest) = authorities.max_by_key(|expiry| expiry.at)
+            {
+                all.insert(file.display().to_string(), latest);
+            }
         }
         all
     }
@@ -171,20 +176,22 @@ impl CertificateError {
 
 impl Files {
     fn read(settings: &TlsSettings) -> Result<Files, CertificateError> {
-        let read = |file: &Path| {
-            read_file(file).map_err(|error| CertificateError::new(file, format!("cannot be read: {error}")))
-        };
         Ok(Files {
-            certificate: read(&settings.certificate)?,
-            key: read(&settings.key)?,
-            client_ca: settings.client_ca.as_deref().map(read).transpose()?,
+            certificate: read_file(&settings.certificate)?,
+            key: read_file(&settings.key)?,
+            client_ca: settings.client_ca.as_deref().map(read_file).transpose()?,
         })
     }
 }
 
-fn read_file(file: &Path) -> io::Result<Vec<u8>> {
+fn read_file(file: &Path) -> Result<Vec<u8>, CertificateError> {
+    read_regular_file(file).map_err(|error| CertificateError::new(file, format!("cannot be read: {error}")))
+}
+
+fn read_regular_file(file: &Path) -> io::Result<Vec<u8>> {
     // Opening a named pipe would block until it has a writer.
-    if !fs::metadata(file).map(|found| found.is_file() && found.len() <= MAX_FILE_SIZE)? {
+    let metadata = fs::metadata(file)?;
+    if !metadata.is_file() || metadata.len() > MAX_FILE_SIZE {
         return Err(io::Error::other(format!("expected a regular file of at most {MAX_FILE_SIZE} bytes")));
     }
     let mut content = Vec::new();
@@ -202,41 +209,22 @@ impl Identity {
         let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|_| {
             CertificateError::new(&settings.key, "expected a private key in PEM format, without a password")
         })?;
+
         let mut verifier = WebPkiClientVerifier::no_client_auth();
         let mut authorities = Vec::new();
         if let Some((file, text)) = settings.client_ca.as_ref().zip(files.client_ca.as_ref()) {
             authorities = parse_certificates(file, text)?;
-            let mut roots = RootCertStore::empty();
-            let added = authorities.iter().try_for_each(|authority| roots.add(authority.clone()));
-            added.map_err(|error| CertificateError::new(file, error))?;
-            if let Some(index) = roots.roots.iter().position(|authority| !has_supported_key(authority)) {
-                let advice = "use P-256, P-384, Ed25519, or RSA with 2048 to 8192 bits";
-                let problem = format!("the key of certificate {} is not supported: {advice}", index + 1);
-                return Err(CertificateError::new(file, problem));
-            }
-            // Without hints, strangers do not learn the names of the authorities.
-            let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
-            verifier =
-                builder.clear_root_hint_subjects().build().map_err(|error| CertificateError::new(file, error))?;
+            verifier = client_verifier(file, &authorities, provider.clone())?;
         }
-        let unusable_key = |error| match error {
-            Error::InconsistentKeys(_) => {
-                let certificate = settings.certificate.display();
-                CertificateError::new(
-                    &settings.key,
-                    format!("is not the key of the first certificate in {certificate}"),
-                )
-            }
-            error => CertificateError::new(&settings.key, error),
-        };
+
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
             .with_client_cert_verifier(verifier.clone())
             .with_single_cert(chain, key)
-            .map_err(unusable_key)?;
+            .map_err(|error| unusable_key(settings, error))?;
         // Unlike the entries of a session cache, a ticket serves all the connections that CoreDNS opens at once.
-        server.ticketer = Ticketer::new().map_err(unusable_key)?;
+        server.ticketer = Ticketer::new().map_err(|error| unusable_key(settings, error))?;
         // rustls also accepts clients without ALPN, such as CoreDNS and unbound, except over QUIC.
         server.alpn_protocols = vec![match settings.protocol {
             Protocol::Plain | Protocol::Tls => b"dot".to_vec(),
@@ -248,8 +236,39 @@ impl Identity {
 
     /// Returns the client's own certificate if its chain is valid now.
     pub fn verify_client<'c, 'd>(&self, chain: &'c [CertificateDer<'d>]) -> Option<&'c CertificateDer<'d>> {
-        let (own, intermediates) = chain.split_first()?;
-        self.verifier.verify_client_cert(own, intermediates, UnixTime::now()).is_ok().then_some(own)
+        let (leaf, intermediates) = chain.split_first()?;
+        self.verifier.verify_client_cert(leaf, intermediates, UnixTime::now()).is_ok().then_some(leaf)
+    }
+}
+
+/// Creates the verifier that accepts the client certificates of `authorities`. Errors name `file`, which contains them.
+fn client_verifier(
+    file: &Path,
+    authorities: &[CertificateDer<'static>],
+    provider: Arc<CryptoProvider>,
+) -> Result<Arc<dyn ClientCertVerifier>, CertificateError> {
+    let mut roots = RootCertStore::empty();
+    for authority in authorities {
+        roots.add(authority.clone()).map_err(|error| CertificateError::new(file, error))?;
+    }
+    if let Some(index) = roots.roots.iter().position(|authority| !has_supported_key(authority)) {
+        let advice = "use P-256, P-384, Ed25519, or RSA with 2048 to 8192 bits";
+        let problem = format!("the key of certificate {} is not supported: {advice}", index + 1);
+        return Err(CertificateError::new(file, problem));
+    }
+    // Without hints, unauthenticated clients do not learn the names of the authorities.
+    let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).clear_root_hint_subjects();
+    builder.build().map_err(|error| CertificateError::new(file, error))
+}
+
+/// Converts an error of rustls into one about the private key's file.
+fn unusable_key(settings: &TlsSettings, error: Error) -> CertificateError {
+    match error {
+        Error::InconsistentKeys(_) => {
+            let problem = format!("is not the key of the first certificate in {}", settings.certificate.display());
+            CertificateError::new(&settings.key, problem)
+        }
+        error => CertificateError::new(&settings.key, error),
     }
 }
 
@@ -257,14 +276,18 @@ impl Identity {
 fn has_supported_key(authority: &TrustAnchor<'_>) -> bool {
     let key: &[u8] = &authority.subject_public_key_info;
     // The identifier of the key's algorithm follows one octet each for its tag and length.
-    let is_of = |algorithm: &[u8]| key.get(2..).is_some_and(|rest| rest.starts_with(algorithm));
+    let Some(identifier) = key.get(2..) else { return false };
+    if identifier.starts_with(alg_id::RSA_ENCRYPTION.as_ref()) && !RSA_KEY_INFO.contains(&key.len()) {
+        return false;
+    }
     let supported = default_provider().signature_verification_algorithms.all;
-    supported.iter().any(|algorithm| is_of(algorithm.public_key_alg_id().as_ref()))
-        && (!is_of(alg_id::RSA_ENCRYPTION.as_ref()) || RSA_KEY_INFO.contains(&key.len()))
+    supported.iter().any(|algorithm| identifier.starts_with(algorithm.public_key_alg_id().as_ref()))
 }
 
 /// Returns the certificates in the content of a file: at least one.
 fn parse_certificates(file: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
-    let all = CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>().ok();
-    all.filter(|all| !all.is_empty()).ok_or_else(|| CertificateError::new(file, "expected certificates in PEM format"))
+    match CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>() {
+        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
+        Ok(_) | Err(_) => Err(CertificateError::new(file, "expected certificates in PEM format")),
+    }
 }

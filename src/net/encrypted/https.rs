@@ -64,6 +64,7 @@ pub(super) async fn serve(
             },
         }
     };
+
     if reason != CloseReason::Evicted {
         // GOAWAY makes the client use a new connection. Requests that it has already sent are still answered.
         connection.graceful_shutdown();
@@ -86,8 +87,9 @@ pub(super) async fn serve(
 
 /// Sends the response to a request. Returns false if the request is not a DNS query.
 async fn respond(session: &Session, request: Request<RecvStream>, mut reply: SendResponse<Bytes>) -> bool {
-    let answer = async { session.answer(&read_query(request).await?).map_err(|_| StatusCode::BAD_REQUEST) };
-    let (head, body) = match answer.await {
+    let query = read_query(request).await;
+    let answer = query.and_then(|query| session.answer(&query).map_err(|_| StatusCode::BAD_REQUEST));
+    let (head, body) = match answer {
         Ok(answer) => {
             // The answer depends on the client, so shared caches must not store it.
             let cache = format!("private, max-age={}", records::lowest_ttl(&answer));

@@ -49,7 +49,10 @@ pub async fn serve(socket: UdpSocket, service: TcpService, stop: CancellationTok
         let incoming = tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            Some(ended) = tasks.join_next() => { report_panic(ended); continue }
+            Some(ended) = tasks.join_next() => {
+                report_panic(ended);
+                continue;
+            }
             incoming = endpoint.accept() => incoming.ok_or_else(|| io::Error::other("the socket has failed"))?,
         };
         if !incoming.remote_address_validated() {
@@ -58,13 +61,15 @@ pub async fn serve(socket: UdpSocket, service: TcpService, stop: CancellationTok
         } else if let Some(permit) = service.admit(incoming.remote_address().ip()) {
             let session = Session::new(service.clone(), incoming.remote_address(), stop.clone(), Instant::now());
             let counter = CloseCounter::open(&service);
-            tasks.spawn(
-                async move { counter.close(run(session, incoming, permit).await.unwrap_or_else(|reason| reason)) },
-            );
+            tasks.spawn(async move {
+                let (Ok(reason) | Err(reason)) = run(session, incoming, permit).await;
+                counter.close(reason);
+            });
         } else {
             incoming.refuse();
         }
     }
+
     endpoint.close(NO_ERROR, b"");
     let _ = timeout(CLOSE_TIME, endpoint.wait_idle()).await;
     tasks.shutdown().await;
@@ -145,7 +150,8 @@ async fn respond(session: &Session, mut request: RecvStream, reply: Reply) -> Re
     let (length, query) = received.split_first_chunk().ok_or(CloseReason::NotAQuery)?;
     // RFC 9250 section 4.3.3 lists these protocol errors.
     let is_whole = usize::from(u16::from_be_bytes(*length)) == query.len();
-    if !is_whole || !query.starts_with(&[0, 0]) || records::has_option(query, option::TCP_KEEPALIVE) {
+    let has_id_zero = query.starts_with(&[0, 0]);
+    if !is_whole || !has_id_zero || records::has_option(query, option::TCP_KEEPALIVE) {
         return Err(CloseReason::NotAQuery);
     }
     let answer = session.answer(query)?;
@@ -160,8 +166,13 @@ impl Reply {
     /// Writes `answer` and ends the stream. Returns false if the client has cancelled the query.
     async fn send(mut self, answer: &[u8]) -> bool {
         let stream = self.0.as_mut().expect("only this function removes the stream");
-        let is_written = stream.write_all(&[&(answer.len() as u16).to_be_bytes(), answer].concat()).await.is_ok();
-        self.0.take_if(|_| is_written).is_some()
+        let message = [&(answer.len() as u16).to_be_bytes(), answer].concat();
+        if stream.write_all(&message).await.is_err() {
+            return false;
+        }
+        // Dropping the stream here ends it normally, and leaves nothing to reset.
+        self.0 = None;
+        true
     }
 }
 

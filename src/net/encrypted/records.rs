@@ -12,7 +12,7 @@ const OPTION_HEADER_LENGTH: usize = 4;
 /// Padded responses have a multiple of this length (RFC 8467 section 4.1).
 const BLOCK: usize = 468;
 
-struct TlsRecord {
+struct Record {
     rtype: u16,
     ttl: u32,
     /// Position of the RDATA in the message.
@@ -26,11 +26,12 @@ pub fn pad(query: &[u8], buffer: &mut [u8], length: usize) -> usize {
         return length;
     }
     let Some(opt) = records(&buffer[..length]).last().filter(|last| last.rtype == rtype::OPT) else { return length };
+
+    // The OPT record ends the message, so the option is appended, and the RDLENGTH before the record's data grows.
     buffer[length..padded].fill(0);
-    let zeros = padded - length - OPTION_HEADER_LENGTH;
-    for (at, value) in [(opt.data.start - 2, padded - opt.data.start), (length, PADDING.into()), (length + 2, zeros)] {
-        buffer[at..at + 2].copy_from_slice(&(value as u16).to_be_bytes());
-    }
+    write_u16(buffer, opt.data.start - 2, (padded - opt.data.start) as u16);
+    write_u16(buffer, length, PADDING);
+    write_u16(buffer, length + 2, (padded - length - OPTION_HEADER_LENGTH) as u16);
     padded
 }
 
@@ -38,8 +39,14 @@ pub fn pad(query: &[u8], buffer: &mut [u8], length: usize) -> usize {
 pub fn has_option(message: &[u8], code: u16) -> bool {
     let Some(opt) = records(message).find(|record| record.rtype == rtype::OPT) else { return false };
     let options = &message[opt.data];
-    let next = |at: &usize| Some(at + OPTION_HEADER_LENGTH + usize::from(read_u16(options, at + 2)?));
-    iter::successors(Some(0), next).any(|at| read_u16(options, at) == Some(code))
+    let mut at = 0;
+    loop {
+        if read_u16(options, at) == Some(code) {
+            return true;
+        }
+        let Some(length) = read_u16(options, at + 2) else { return false };
+        at += OPTION_HEADER_LENGTH + usize::from(length);
+    }
 }
 
 /// Returns the lowest TTL in a response, or 0 if it has no records.
@@ -48,15 +55,24 @@ pub fn lowest_ttl(response: &[u8]) -> u32 {
 }
 
 /// Returns the records of a message with one question, up to the first malformed one.
-fn records(message: &[u8]) -> impl Iterator<Item = TlsRecord> {
-    let read = move |start| {
-        let at = skip_name(message, start)?;
-        let data = at + 10..at + 10 + usize::from(read_u16(message, at + 8)?);
-        let ttl = u32::from_be_bytes(*message.get(at + 4..data.end)?.first_chunk()?);
-        Some(TlsRecord { rtype: read_u16(message, at)?, ttl, data })
+fn records(message: &[u8]) -> impl Iterator<Item = Record> {
+    let has_one_question = read_u16(message, 4) == Some(1);
+    let first = match skip_name(message, HEADER_LENGTH) {
+        // The question's type and class follow its name.
+        Some(name_end) if has_one_question => read_record(message, name_end + 4),
+        Some(_) | None => None,
     };
-    let name_end = skip_name(message, HEADER_LENGTH).filter(|_| read_u16(message, 4) == Some(1));
-    iter::successors(name_end.and_then(|end| read(end + 4)), move |previous| read(previous.data.end))
+    iter::successors(first, move |previous| read_record(message, previous.data.end))
+}
+
+/// Reads the record at `start` (RFC 1035 section 4.1.3). Returns `None` if the message ends within it.
+fn read_record(message: &[u8], start: usize) -> Option<Record> {
+    // TYPE, CLASS, TTL and RDLENGTH follow the name, with 2, 2, 4 and 2 octets.
+    let fields = skip_name(message, start)?;
+    let data_start = fields + 10;
+    let data = data_start..data_start + usize::from(read_u16(message, fields + 8)?);
+    let ttl = u32::from_be_bytes(*message.get(fields + 4..data.end)?.first_chunk()?);
+    Some(Record { rtype: read_u16(message, fields)?, ttl, data })
 }
 
 /// Returns the position after the name that starts at `at`.
@@ -65,6 +81,7 @@ fn skip_name(message: &[u8], mut at: usize) -> Option<usize> {
         match *message.get(at)? {
             0 => return Some(at + 1),
             length @ 1..=63 => at += 1 + usize::from(length),
+            // A compression pointer ends the name.
             _ => return Some(at + 2),
         }
     }
@@ -72,6 +89,10 @@ fn skip_name(message: &[u8], mut at: usize) -> Option<usize> {
 
 fn read_u16(octets: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_be_bytes(*octets.get(at..)?.first_chunk()?))
+}
+
+fn write_u16(octets: &mut [u8], at: usize, value: u16) {
+    octets[at..at + 2].copy_from_slice(&value.to_be_bytes());
 }
 
 #[cfg(test)]

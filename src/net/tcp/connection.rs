@@ -136,11 +136,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
     /// Reads queries and writes their answers. Returns `Ok` if the remaining answers must still be sent before an
     /// orderly close, and `Err` if the connection is to be dropped.
     async fn exchange(&mut self) -> Result<CloseReason, CloseReason> {
-        let mut phase =
-            ReadPhase::FirstMessage { opened: self.session.as_ref().map_or_else(Instant::now, |tls| tls.opened) };
-        if let Some(proxies) = self.service.proxies.clone().filter(|_| self.session.is_none()) {
+        let opened = self.session.as_ref().map_or_else(Instant::now, |session| session.opened);
+        let mut phase = ReadPhase::FirstMessage { opened };
+        // With TLS, `run_encrypted` has already read the header.
+        if self.session.is_none()
+            && let Some(proxies) = self.service.proxies.clone()
+        {
             self.read_proxy_header(&proxies, phase).await?;
         }
+
         let mut stopping = false;
         loop {
             let answered = self.has_complete_message();
@@ -154,12 +158,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
                     continue;
                 }
             }
+
             if stopping
                 && (self.input.is_empty() || query_deadline(&mut self.stop_deadline, &self.service) <= Instant::now())
             {
                 return Ok(CloseReason::Shutdown);
             }
+
             phase = match phase {
+                // The time-out of an incomplete message keeps running.
                 ReadPhase::FirstMessage { .. } | ReadPhase::Message { .. } if !answered => phase,
                 _ if self.input.is_empty() => ReadPhase::Idle,
                 _ => ReadPhase::Message { started: Instant::now() },
@@ -271,16 +278,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
             self.input.reserve(self.input.len().max(SMALL_BUFFER));
         }
         loop {
-            let (start, normal, crowded, late) = match phase {
+            let (deadline, timeout_reason) = match phase {
                 ReadPhase::FirstMessage { opened } => {
-                    (opened, timing.first_message, timing.message_crowded, CloseReason::FirstMessageTimeout)
+                    let limit = self.permit.timeout(timing.first_message, timing.message_crowded);
+                    (opened + limit, CloseReason::FirstMessageTimeout)
                 }
-                ReadPhase::Idle => (since, timing.idle, timing.idle_crowded, CloseReason::IdleTimeout),
+                ReadPhase::Idle => {
+                    let limit = self.permit.timeout(timing.idle, timing.idle_crowded);
+                    (since + limit, CloseReason::IdleTimeout)
+                }
                 ReadPhase::Message { started } => {
-                    (started, timing.message, timing.message_crowded, CloseReason::MessageTimeout)
+                    let limit = self.permit.timeout(timing.message, timing.message_crowded);
+                    (started + limit, CloseReason::MessageTimeout)
                 }
             };
-            let deadline = start + self.permit.timeout(normal, crowded);
+
             let mut wake_at = deadline;
             // Precedes the read, so that a peer that sends without pause cannot delay the stop.
             if self.stop.is_cancelled() {
@@ -293,6 +305,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
             if wake_at < self.timer.deadline() || self.timer.is_elapsed() {
                 self.timer.as_mut().reset(wake_at);
             }
+
             let (evicted, deadline_changed) = self.permit.signals();
             tokio::select! {
                 biased;
@@ -307,8 +320,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
                     Ok(_) => Ok(WaitResult::Read),
                 },
                 () = deadline_changed => {}
+                // The timer may still have the earlier deadline of a previous read.
                 () = &mut self.timer => if deadline <= self.timer.deadline() {
-                    return Err(late);
+                    return Err(timeout_reason);
                 },
             }
         }
@@ -329,9 +343,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TcpConnection<S> {
     /// Sends the remaining answers and closes the connection.
     async fn finish(mut self, closing: CloseReason) -> CloseReason {
         if !self.output.is_empty()
-            && let Err(other) = self.write().await
+            && let Err(reason) = self.write().await
         {
-            return other;
+            return reason;
         }
         // Closing a connection with unread data resets it, which can destroy answers in transit. After a
         // FIN, the peer normally closes first.

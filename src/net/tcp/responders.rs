@@ -47,15 +47,19 @@ impl PooledResponder {
         message: &[u8],
     ) -> ResponseAction {
         let PooledResponder { reader, responder, buffer, sampler, traffic } = self;
+        // The option edns-tcp-keepalive counts in units of 100 ms (RFC 7828 section 3.1).
         let keepalive = u16::try_from(service.timing.idle.as_millis() / 100).unwrap_or(u16::MAX);
         let mut client = Client { address: peer.ip(), policy: service.policy, transport: Transport::Tcp, keepalive };
         buffer[..message.len()].copy_from_slice(message);
         let mut action = reader.with(|table| {
-            if let Some((id, _)) = cluster.and_then(|own| table.clusters_with_view().find(|(_, name)| *name == own)) {
+            if let Some(cluster) = cluster
+                && let Some((id, _)) = table.clusters_with_view().find(|(_, name)| *name == cluster)
+            {
                 client.policy.view = ViewRule::Fixed(View::Internal(id));
             }
             responder.answer(table, client, &mut buffer[..], message.len())
         });
+
         match &mut action {
             ResponseAction::Send { length, outcome } => {
                 service.metrics.tcp().count_answer(service.protocol, *outcome, responder.zone_label(0));
@@ -64,7 +68,8 @@ impl PooledResponder {
                     let answer = &buffer[..usize::from(*length)];
                     service.metrics.answer_samples.add(weight, client.address, client.policy.view, *outcome, answer);
                 }
-                if let Some(sampler) = sampler.as_mut().filter(|sampler| sampler.is_enabled())
+                if let Some(sampler) = sampler
+                    && sampler.is_enabled()
                     && sampler.is_sampled()
                 {
                     sampler.record(peer, service.protocol.label(), *outcome, &buffer[..usize::from(*length)]);

@@ -26,6 +26,7 @@ pub enum WaitMode {
 /// Invariant: all pointers in `Storage` come from `storage` and stay within it; `received <= BATCH`; `queued <= BATCH`.
 pub struct Batch {
     storage: NonNull<Storage>,
+    /// True if datagrams have a control message with their destination address, as on wildcard sockets.
     control: bool,
     /// Number of datagrams from the last receive call.
     received: usize,
@@ -76,22 +77,24 @@ impl Batch {
         // SAFETY: zero octets are a valid value of every field: integers, unions of integers, null raw pointers.
         let mut storage = unsafe { Box::<Storage>::new_zeroed().assume_init() };
         // Allocates the pages now and not during the first queries.
-        storage.slots.iter_mut().for_each(|slot| slot.octets.fill(0));
+        for slot in &mut storage.slots {
+            slot.octets.fill(0);
+        }
         let batch = Batch { storage: NonNull::from(Box::leak(storage)), control, received: 0, queued: 0 };
-        let s = batch.storage.as_ptr();
+        let storage = batch.storage.as_ptr();
         for index in 0..BATCH {
-            // SAFETY: `s` is a live allocation that nothing else refers to, and `index` is within the arrays. The
-            // stored pointers derive from `s`, so they stay valid until `drop`.
+            // SAFETY: `storage` is a live allocation that nothing else refers to, and `index` is within the arrays. The
+            // stored pointers derive from `storage`, so they stay valid until `drop`.
             unsafe {
-                let octets = (&raw mut (*s).slots[index].octets).cast::<c_void>();
-                (*s).receive_vectors[index] = iovec { iov_base: octets, iov_len: SLOT_SIZE };
-                (*s).send_vectors[index] = iovec { iov_base: octets, iov_len: 0 };
-                let header = &raw mut (*s).receive[index].msg_hdr;
-                (*header).msg_name = (&raw mut (*s).addresses[index]).cast();
-                (*header).msg_iov = &raw mut (*s).receive_vectors[index];
+                let octets = (&raw mut (*storage).slots[index].octets).cast::<c_void>();
+                (*storage).receive_vectors[index] = iovec { iov_base: octets, iov_len: SLOT_SIZE };
+                (*storage).send_vectors[index] = iovec { iov_base: octets, iov_len: 0 };
+                let header = &raw mut (*storage).receive[index].msg_hdr;
+                (*header).msg_name = (&raw mut (*storage).addresses[index]).cast();
+                (*header).msg_iov = &raw mut (*storage).receive_vectors[index];
                 (*header).msg_iovlen = 1;
                 if control {
-                    (*header).msg_control = (&raw mut (*s).controls[index]).cast();
+                    (*header).msg_control = (&raw mut (*storage).controls[index]).cast();
                 }
             }
         }
@@ -101,11 +104,11 @@ impl Batch {
 
     /// Restores the fields that the kernel changed in the first `count` receive headers.
     fn reset_headers(&self, count: usize) {
-        let s = self.storage.as_ptr();
+        let storage = self.storage.as_ptr();
         for index in 0..count {
             // SAFETY: as in `new`; no reference into the storage is alive, since those are bound to `&mut self`.
             unsafe {
-                let header = &raw mut (*s).receive[index].msg_hdr;
+                let header = &raw mut (*storage).receive[index].msg_hdr;
                 (*header).msg_namelen = size_of::<RawAddress>() as socklen_t;
                 if self.control {
                     (*header).msg_controllen = size_of::<ControlBuffer>() as _;
@@ -147,11 +150,11 @@ impl Batch {
     #[inline(always)]
     fn source(&self, index: usize, length: socklen_t) -> Option<SocketAddr> {
         let length = length as usize;
-        let s = self.storage.as_ptr();
+        let storage = self.storage.as_ptr();
         // SAFETY: both members begin with the family and are plain integers, for which any octets are valid;
         // the union is initialised (zeroed in `new`), and is read as the family and length say.
         unsafe {
-            let address = &raw const (*s).addresses[index];
+            let address = &raw const (*storage).addresses[index];
             let family = c_int::from((*address).v4.sin_family);
             if length >= size_of::<sockaddr_in>() && family == libc::AF_INET {
                 let v4 = (*address).v4;
@@ -173,12 +176,12 @@ impl Batch {
     // Not inlined, so that the code for other sockets stays compact.
     #[inline(never)]
     fn set_reply_source(&self, index: usize) -> bool {
-        let s = self.storage.as_ptr();
+        let storage = self.storage.as_ptr();
         // SAFETY: `msg_control` and `msg_controllen` describe what the kernel wrote into `controls[index]`;
         // CMSG_FIRSTHDR is null if that is shorter than a header. The payload is read and written only where
         // the level, type and length say that it is the structure; `ControlBuffer` is aligned for it.
         unsafe {
-            let header = &raw const (*s).receive[index].msg_hdr;
+            let header = &raw const (*storage).receive[index].msg_hdr;
             let message = libc::CMSG_FIRSTHDR(header);
             if message.is_null() {
                 return false;
@@ -187,17 +190,17 @@ impl Batch {
             let kind = (*message).cmsg_type;
             let length = (*message).cmsg_len as usize;
             let payload = libc::CMSG_DATA(message);
-            let v4 = libc::CMSG_LEN(size_of::<libc::in_pktinfo>() as c_uint) as usize;
-            let v6 = libc::CMSG_LEN(size_of::<libc::in6_pktinfo>() as c_uint) as usize;
+            let v4_length = libc::CMSG_LEN(size_of::<libc::in_pktinfo>() as c_uint) as usize;
+            let v6_length = libc::CMSG_LEN(size_of::<libc::in6_pktinfo>() as c_uint) as usize;
             match (level, kind) {
-                (libc::IPPROTO_IP, libc::IP_PKTINFO) if length >= v4 => {
+                (libc::IPPROTO_IP, libc::IP_PKTINFO) if length >= v4_length => {
                     let info = payload.cast::<libc::in_pktinfo>();
                     // The routing table chooses the interface for the answer.
                     (*info).ipi_ifindex = 0;
                     // The two addresses differ only for datagrams to a broadcast or multicast address.
                     (*info).ipi_spec_dst.s_addr == (*info).ipi_addr.s_addr
                 }
-                (libc::IPPROTO_IPV6, libc::IPV6_PKTINFO) if length >= v6 => {
+                (libc::IPPROTO_IPV6, libc::IPV6_PKTINFO) if length >= v6_length => {
                     let info = payload.cast::<libc::in6_pktinfo>();
                     let local = Ipv6Addr::from((*info).ipi6_addr.s6_addr);
                     // A link-local address is valid only on its link.
@@ -257,18 +260,18 @@ impl DatagramBatch for Batch {
     #[inline(always)]
     fn datagram(&mut self, index: usize) -> Option<Datagram<'_>> {
         assert!(index < self.received, "the index must refer to a received datagram");
-        let s = self.storage.as_ptr();
+        let storage = self.storage.as_ptr();
         // SAFETY: `index` is within the arrays, and the kernel wrote this entry. The returned slice borrows
         // one slot for as long as `self` is borrowed.
         unsafe {
-            let header = &raw const (*s).receive[index].msg_hdr;
+            let header = &raw const (*storage).receive[index].msg_hdr;
             let source = self.source(index, (*header).msg_namelen)?;
             Some(Datagram {
                 source,
                 is_group_destination: self.control && !self.set_reply_source(index),
                 truncated: (*header).msg_flags & libc::MSG_TRUNC != 0,
-                length: ((*s).receive[index].msg_len as usize).min(SLOT_SIZE),
-                buffer: &mut (*s).slots[index].octets,
+                length: ((*storage).receive[index].msg_len as usize).min(SLOT_SIZE),
+                buffer: &mut (*storage).slots[index].octets,
             })
         }
     }
@@ -276,30 +279,39 @@ impl DatagramBatch for Batch {
     #[inline(always)]
     fn admit_ipv4(&self, index: usize) -> Option<Admitted<'_, Ipv4Addr>> {
         assert!(index < self.received, "the index must refer to a received datagram");
-        let s = self.storage.as_ptr();
+        let storage = self.storage.as_ptr();
         // SAFETY: `index` is within the arrays, and the kernel wrote this entry; as in `source`, the address
         // may be read as either member. The slot is borrowed for as long as `self` is.
-        let (message, source, octets) =
-            unsafe { ((*s).receive[index], (*s).addresses[index].v4, &(*s).slots[index].octets) };
+        let message = unsafe { (*storage).receive[index] };
+        // SAFETY: as above.
+        let source = unsafe { (*storage).addresses[index].v4 };
+        // SAFETY: as above.
+        let octets = unsafe { &(*storage).slots[index].octets };
+
         let is_v4 = message.msg_hdr.msg_namelen as usize >= size_of::<sockaddr_in>()
             && c_int::from(source.sin_family) == libc::AF_INET;
         let address = u32::from_be(source.sin_addr.s_addr);
         // Addresses from 224.0.0.0 on are multicast, reserved or broadcast.
         let is_plain = matches!(address, 1..0xE000_0000) && source.sin_port != 0;
         let is_whole = message.msg_hdr.msg_flags & libc::MSG_TRUNC == 0;
-        (is_v4 && is_plain && is_whole && (!self.control || self.set_reply_source(index)))
-            .then(|| (Ipv4Addr::from(address), octets, (message.msg_len as usize).min(SLOT_SIZE)))
+        if !(is_v4 && is_plain && is_whole) {
+            return None;
+        }
+        if self.control && !self.set_reply_source(index) {
+            return None;
+        }
+        Some((Ipv4Addr::from(address), octets, (message.msg_len as usize).min(SLOT_SIZE)))
     }
 
     #[inline]
     fn replace(&mut self, index: usize, source: SocketAddr, length: usize) {
         assert!(index < self.received && length <= SLOT_SIZE, "the index must refer to a received datagram");
-        let s = self.storage.as_ptr();
+        let storage = self.storage.as_ptr();
         // SAFETY: `index` is within the arrays, and no reference into them is alive. Both members of the union are
         // plain integers. The length of the larger one is valid for both families: the kernel reads as much as the
         // family needs.
         unsafe {
-            let address = &raw mut (*s).addresses[index];
+            let address = &raw mut (*storage).addresses[index];
             match source {
                 SocketAddr::V4(source) => {
                     (*address).v4.sin_family = libc::AF_INET as _;
@@ -314,8 +326,8 @@ impl DatagramBatch for Batch {
                     (*address).v6.sin6_scope_id = source.scope_id();
                 }
             }
-            (*s).receive[index].msg_hdr.msg_namelen = size_of::<RawAddress>() as socklen_t;
-            (*s).receive[index].msg_len = length as c_uint;
+            (*storage).receive[index].msg_hdr.msg_namelen = size_of::<RawAddress>() as socklen_t;
+            (*storage).receive[index].msg_len = length as c_uint;
         }
     }
 
@@ -331,15 +343,15 @@ impl DatagramBatch for Batch {
             index < self.received && self.queued < BATCH && length <= SLOT_SIZE,
             "an answer must fit into the buffer of a received query"
         );
-        let s = self.storage.as_ptr();
-        // SAFETY: `index` and `queued` are within the arrays; the pointers derive from `s`; no reference is alive.
+        let storage = self.storage.as_ptr();
+        // SAFETY: `index` and `queued` are within the arrays; the pointers derive from `storage`; no reference is alive.
         unsafe {
-            (*s).send_vectors[index].iov_len = length;
-            let from = &raw const (*s).receive[index].msg_hdr;
-            let to = &raw mut (*s).send[self.queued].msg_hdr;
+            (*storage).send_vectors[index].iov_len = length;
+            let from = &raw const (*storage).receive[index].msg_hdr;
+            let to = &raw mut (*storage).send[self.queued].msg_hdr;
             (*to).msg_name = (*from).msg_name;
             (*to).msg_namelen = (*from).msg_namelen;
-            (*to).msg_iov = &raw mut (*s).send_vectors[index];
+            (*to).msg_iov = &raw mut (*storage).send_vectors[index];
             (*to).msg_iovlen = 1;
             if self.control {
                 (*to).msg_control = (*from).msg_control;
