@@ -4,7 +4,7 @@ use std::net::UdpSocket;
 
 use super::*;
 use crate::metrics::Metrics;
-use crate::net::udp::tests::{ANY_PORT, DEADLINE, bind_some, receive_whole};
+use crate::net::udp::linux::tests::{ANY_PORT, DEADLINE, bind_some, receive_whole};
 
 #[test]
 fn the_fast_check_agrees_with_the_full_check() {
