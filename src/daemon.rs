@@ -38,7 +38,6 @@ use signpost_core::answer::Transport;
 use signpost_core::memory;
 use signpost_core::settings::{Config, Listener};
 use signpost_core::table::Publisher;
-use signpost_xdp::XdpService;
 use snapshot_writer::SnapshotWriter;
 use sources::{Sources, prepare_sources};
 use tasks::{EndedTask, STOP_TIMEOUT, TaskName, Tasks};
@@ -73,6 +72,7 @@ use crate::report::{InspectorClient, ReportSources, describe_view};
 use crate::source::SourceMessage;
 use crate::source::places::DiscoveredPlaces;
 use crate::source::secrets::{self, Registrations};
+use crate::system::{self, XdpService};
 
 /// Configuration key of the listeners, named in errors about their addresses.
 const LISTENERS: &str = "listeners";
@@ -107,6 +107,8 @@ pub enum DaemonError {
     QueryLog(std::io::Error),
     #[error("cannot start a thread for XDP: {0}")]
     Xdp(std::io::Error),
+    #[error("the listener on {0} has `xdp`, which needs Linux; remove this key")]
+    XdpNeedsLinux(SocketAddr),
     #[error("cannot start the runtime: {0}")]
     Runtime(std::io::Error),
     #[error("cannot receive signals: {0}")]
@@ -444,11 +446,22 @@ async fn supervise_listener(mut running: RunningListener, stop: CancellationToke
 
 /// Opens each listener briefly, so that an occupied port is reported before the wait for clusters to sync.
 fn check_listeners(config: &Config, activated: &ActivatedSockets) -> Result<(), DaemonError> {
-    activated.check(&config.listeners).map_err(DaemonError::Activation)?;
+    check_listener_settings(&config.listeners, activated)?;
     for listener in &config.listeners {
         drop(net::bind(listener, &config.limits, LISTENERS, activated).map_err(DaemonError::Bind)?);
     }
     Ok(())
+}
+
+/// Checks that the listeners suit the operating system and the sockets of systemd. Reading the configuration does not check
+/// this, because commands also read the files of servers on other machines.
+fn check_listener_settings(listeners: &[Listener], activated: &ActivatedSockets) -> Result<(), DaemonError> {
+    if !system::IS_LINUX
+        && let Some(listener) = listeners.iter().find(|listener| listener.xdp.is_some())
+    {
+        return Err(DaemonError::XdpNeedsLinux(listener.address));
+    }
+    activated.check(listeners).map_err(DaemonError::Activation)
 }
 
 fn bind_admin(address: SocketAddr) -> Result<std::net::TcpListener, DaemonError> {

@@ -5,6 +5,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | [`system`] | hides the differences between Linux and other operating systems |
 //! | [`files`] | watches files, replaces them atomically, and stores snapshots of the clusters |
 //! | [`log_queue`] | writes the log without blocking the code that logs |
 //! | [`mailbox`] | passes accumulated changes to a slower task |
@@ -58,3 +59,4 @@ pub mod query_log;
 pub mod report;
 pub mod setup;
 pub mod source;
+pub mod system;

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
+use crate::system::XdpMetrics;
 pub use histogram::Histogram;
 pub(crate) use labels::label_set;
 pub use labels::{AdminRefusal, CloseReason, Counters, LabelSet, LimitAction, QueryLogResult, ReloadResult};
@@ -23,7 +24,6 @@ use signpost_core::answer::{AnswerOutcome, DropReason, RcodeClass, Transport, Vi
 use signpost_core::dns::wire::batch::DatagramDrop;
 use signpost_core::metrics::Scrape;
 use signpost_core::settings::Protocol;
-use signpost_xdp::XdpMetrics;
 
 /// Metrics of this process.
 #[derive(Default)]

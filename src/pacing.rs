@@ -16,8 +16,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::thread::sched_getcpu;
 use rustix::time::{ClockId, clock_gettime};
+
+use crate::system;
 
 /// Maximum time that a thread works between two yields of the core, and so the maximum delay of a query.
 const QUANTUM: Duration = Duration::from_micros(50);
@@ -46,7 +47,10 @@ static PACED_TIME: [AtomicU64; 64] = [const { AtomicU64::new(0) }; 64];
 
 /// Enables pacing: long-running work of this process then regularly yields its core to threads that answer queries.
 pub fn enable() {
-    signpost_core::pacing::set_pacer(yield_if_due);
+    // The method is made for the scheduler of Linux. On macOS, a yield also lowers the priority of the thread.
+    if system::IS_LINUX {
+        signpost_core::pacing::set_pacer(yield_if_due);
+    }
 }
 
 /// Yields the core if this thread has worked for a [`QUANTUM`]. It reads the clock once.
@@ -58,7 +62,7 @@ fn yield_if_due() {
         return;
     }
 
-    let paced_time = &PACED_TIME[sched_getcpu() % PACED_TIME.len()];
+    let paced_time = &PACED_TIME[system::current_core() % PACED_TIME.len()];
     let cpu_time = thread_cpu_time();
     let uncounted = cpu_time.saturating_sub(COUNTED_TIME.replace(cpu_time)).as_nanos() as u64;
     let paced_before = paced_time.fetch_add(uncounted, Ordering::Relaxed).wrapping_add(uncounted);

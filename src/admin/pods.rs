@@ -5,18 +5,17 @@
 use std::fmt;
 use std::io::{self, BufRead, BufReader};
 use std::net::SocketAddr;
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Signal, set_parent_process_death_signal};
 use serde_json::Value;
 use signpost_core::model::Label;
 
 use super::client::Server;
+use crate::system;
 
 /// Values of the label `app.kubernetes.io/component`, in the order in which their pods are tried.
 const COMPONENTS: [&str; 2] = ["serve", "publish"];
@@ -119,17 +118,15 @@ impl PodSearch {
 }
 
 impl UserContext {
-    /// Returns a call of kubectl that ends with the calling thread, even if a signal kills this program. It writes to the
+    /// Returns a call of kubectl that [ends with the calling thread](system::end_with_parent). It writes to the
     /// user's standard error, where a credential plugin may ask for a login.
-    #[allow(unsafe_code, reason = "`Command` has no safe way to end the child with its parent")]
     fn kubectl(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("kubectl");
         if let Some(file) = &self.file {
             command.arg("--kubeconfig").arg(file);
         }
         command.args(["--context", &self.name]).args(arguments).stdin(Stdio::inherit()).stderr(Stdio::inherit());
-        // SAFETY: a single system call is safe between fork and exec.
-        unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
+        system::end_with_parent(&mut command);
         command
     }
 }

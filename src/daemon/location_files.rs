@@ -26,6 +26,7 @@ use super::driver::drop_when_unused;
 use crate::files::{FileStamp, POLL_INTERVAL, watch};
 use crate::metrics::{LocationSample, Metrics, ReloadResult};
 use crate::report::explain::{LocationLookup, LocationMatch};
+use crate::system;
 
 /// Time for which a changed file must stay the same before it is read. A download can pause between its parts.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
@@ -440,8 +441,7 @@ fn read_limited(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
 fn read_in_background(config: Arc<Config>) -> Option<oneshot::Receiver<(GeoMap, LocationFilesReport)>> {
     let (done, result) = oneshot::channel();
     let spawned = std::thread::Builder::new().name("location-files".to_owned()).spawn(move || {
-        // A failure only means that the thread takes more time from the workers.
-        let _ = rustix::process::nice(NICENESS);
+        system::lower_thread_priority(NICENESS);
         // Sending fails if the configuration has changed in the meantime.
         let _ = done.send(read_location_files(&config));
     });

@@ -15,8 +15,8 @@ use super::registered_clusters::store_registrations;
 use super::sources::prepare_sources;
 use super::tasks::TaskName;
 use super::{
-    Daemon, DaemonError, LISTENERS, bind_peers, key_files, notify_supervisor, peering_address, read_location_files,
-    start_driver,
+    Daemon, DaemonError, LISTENERS, bind_peers, check_listener_settings, key_files, notify_supervisor, peering_address,
+    read_location_files, start_driver,
 };
 use crate::config::{ActiveConfig, signing};
 use crate::metrics::ReloadResult;
@@ -129,7 +129,7 @@ impl Daemon {
         let mut loaded = LoadedConfig::load_with(&self.origin, |config| {
             add_discovered(config, &self.discovered, &self.registrations);
         })?;
-        self.activated.check(&loaded.config.listeners).map_err(DaemonError::Activation)?;
+        check_listener_settings(&loaded.config.listeners, &self.activated)?;
         // The previous content of an unusable file is better than none.
         if let Some(error) = loaded.location_files.take_unusable_file() {
             return Err(DaemonError::LocationFile(error));

@@ -14,10 +14,11 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError, NoRecords};
 use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::RecordType;
-use hickory_resolver::system_conf::read_system_conf;
 use signpost_core::control::{FamilyResult, LookupError, LookupResult, MIN_LOOKUP_TTL, ResolvedAddresses};
 use signpost_core::settings::{Config, MAX_RESOLVERS};
 use tokio::time::timeout;
+
+use crate::system::read_resolver_config;
 
 /// Timeout of a lookup including its retries.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,7 +52,8 @@ fn failing_resolver(reason: &str) -> BalancerNameResolver {
 /// response, even if it is SERVFAIL or REFUSED and another name server has the addresses.
 fn build_resolvers(config: &Config) -> Result<Vec<TokioResolver>, String> {
     let (servers, mut options) = if config.resolvers.is_empty() {
-        let (system, options) = read_system_conf().map_err(|error| format!("the system has no resolvers: {error}"))?;
+        let (system, options) =
+            read_resolver_config().map_err(|error| format!("the system has no resolvers: {error}"))?;
         (system.name_servers, options)
     } else {
         (config.resolvers.iter().copied().map(name_server).collect(), ResolverOpts::default())

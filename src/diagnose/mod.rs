@@ -12,6 +12,7 @@ mod peer;
 mod provider;
 mod query;
 mod stub;
+#[cfg_attr(not(target_os = "linux"), path = "no_xdp.rs")]
 mod xdp;
 
 pub use self::cluster::diagnose_cluster;

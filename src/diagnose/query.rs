@@ -22,7 +22,7 @@ pub fn serial(message: &Message) -> Option<u32> {
 
 /// Returns the system's first resolver.
 pub fn system_resolver() -> Option<SocketAddr> {
-    let (config, _) = hickory_resolver::system_conf::read_system_conf().ok()?;
+    let (config, _) = crate::system::read_resolver_config().ok()?;
     config.name_servers().first().map(|server| SocketAddr::new(server.ip, DNS_PORT))
 }
 

@@ -3,8 +3,7 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
-/// Limit of open files that the process requests from the kernel. Health probes may use half of it.
-const MAX_OPEN_FILES: u64 = 32_768;
+use crate::system::MAX_OPEN_FILES;
 
 /// Raises the soft limit of open files (`RLIMIT_NOFILE`) to `MAX_OPEN_FILES`, as far as the hard limit allows.
 pub fn raise_limit() {

@@ -7,6 +7,8 @@ use std::os::fd::BorrowedFd;
 use signpost_core::settings::{Listener, Protocol};
 use socket2::{Socket, Type};
 
+use crate::system;
+
 /// Sockets that systemd has passed to this process. Listeners use duplicates, so a reload can restart them.
 #[derive(Default)]
 pub struct ActivatedSockets(Vec<ActivatedSocket>);
@@ -20,6 +22,8 @@ struct ActivatedSocket {
 /// Reason why the sockets of systemd cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ActivationError {
+    #[error("LISTEN_FDS announces sockets of systemd, which need Linux; unset it, so that the server opens its own")]
+    NeedsLinux,
     #[error("cannot use the sockets that systemd passed in LISTEN_FDS: {0}")]
     Unreadable(#[from] io::Error),
     #[error(
@@ -45,6 +49,9 @@ impl ActivatedSockets {
     pub fn from_environment() -> Result<ActivatedSockets, ActivationError> {
         let mut sockets = ActivatedSockets::default();
         for number in sd_notify::listen_fds()? {
+            if !system::IS_LINUX {
+                return Err(ActivationError::NeedsLinux);
+            }
             // SAFETY: `listen_fds` has checked that the descriptor is open. Nothing in this process owns or closes it.
             let descriptor = unsafe { BorrowedFd::borrow_raw(number) };
             sockets.add(descriptor.try_clone_to_owned()?.into())?;
@@ -55,7 +62,7 @@ impl ActivatedSockets {
     fn add(&mut self, socket: Socket) -> Result<(), ActivationError> {
         let kind = socket.r#type()?;
         let address = socket.local_addr()?.as_socket();
-        let listens = kind == Type::DGRAM || (kind == Type::STREAM && socket.is_listener()?);
+        let listens = kind == Type::DGRAM || (kind == Type::STREAM && system::is_listening(&socket)?);
         let address = address.filter(|_| listens).ok_or(ActivationError::Unsupported)?;
         if self.get(kind, address).is_some() {
             return Err(ActivationError::Duplicate(unit_line(kind, address)));

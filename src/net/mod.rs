@@ -11,6 +11,7 @@ pub mod proxy_protocol;
 pub mod rate_limit;
 pub mod tcp;
 pub mod udp;
+#[cfg(target_os = "linux")]
 mod xdp;
 
 use std::io;
@@ -20,7 +21,7 @@ use std::thread;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::clock_gettime;
 use signpost_core::answer::Transport;
 use signpost_core::settings::{Limits, Listener, Protocol};
 use signpost_core::table::{ClientNetwork, TableReader};
@@ -37,6 +38,7 @@ use crate::net::datagram::AnswerHandler;
 use crate::net::proxy_protocol::Proxies;
 use crate::net::tcp::{ResponderPool, StreamTiming};
 use crate::query_log::QueryLog;
+use crate::system::{FAST_CLOCK, LOW_PORT_PRIVILEGE};
 
 /// Length of the queue of connections that the kernel has accepted, but this process has not: 10 ms at
 /// 100,000 connections per second. The kernel limits it to `net.core.somaxconn`.
@@ -120,7 +122,7 @@ impl BindError {
                 format!("another process listens on {address}/{transport}; stop it or change {key}")
             }
             Some(libc::EACCES | libc::EPERM) if address.port() < 1024 => format!(
-                "no permission to listen on {address}/{transport}: a port below 1024 needs CAP_NET_BIND_SERVICE; grant it \
+                "no permission to listen on {address}/{transport}: a port below 1024 needs {LOW_PORT_PRIVILEGE}; grant it \
                  or give {key} a port from 1024 on"
             ),
             Some(libc::EADDRNOTAVAIL) => {
@@ -300,7 +302,7 @@ fn random_seed() -> io::Result<u64> {
 
 /// Returns the time since 1970. It can be some milliseconds late, but is read quickly and without a system call.
 fn unix_time() -> Duration {
-    let time = clock_gettime(ClockId::RealtimeCoarse);
+    let time = clock_gettime(FAST_CLOCK);
     Duration::new(u64::try_from(time.tv_sec).unwrap_or_default(), u32::try_from(time.tv_nsec).unwrap_or_default())
 }
 

@@ -135,7 +135,7 @@ impl TestListener {
 }
 
 /// Returns a query for `nowhere. A IN`.
-fn query(id: u16) -> Vec<u8> {
+pub(super) fn query(id: u16) -> Vec<u8> {
     let mut q = id.to_be_bytes().to_vec();
     q.extend_from_slice(b"\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x07nowhere\x00\x00\x01\x00\x01");
     q

@@ -162,7 +162,7 @@ impl PeerServer {
 
     async fn authenticate(&self, socket: TcpStream, address: SocketAddr) -> Option<(TlsStream<TcpStream>, PeerReader)> {
         socket.set_nodelay(true).ok()?;
-        socket2::SockRef::from(&socket).set_tcp_user_timeout(Some(2 * SEND_TIMEOUT)).ok()?;
+        crate::system::set_acknowledgement_timeout((&socket).into(), 2 * SEND_TIMEOUT).ok()?;
         let config = self.config.load().config.clone();
         let peering = config.peering.as_ref()?;
         let keys = PinnedKeys::new(peering.readers.keys().cloned().collect());

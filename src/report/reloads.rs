@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use signpost_core::settings::Config;
 
 use crate::config::{ConfigOrigin, shell_word};
+use crate::system::{ProcessFacts, process_facts};
 
 /// Record of this process's reloads, which the daemon writes and the admin interface reads.
 pub struct ReloadLog(Mutex<ReloadStatus>);
@@ -18,7 +19,7 @@ pub struct ReloadLog(Mutex<ReloadStatus>);
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ReloadStatus {
-    /// Process of the server, to which `signpost reload` sends SIGHUP; `None` if `/proc` is not mounted.
+    /// Process of the server, to which `signpost reload` sends SIGHUP; `None` if it is unknown, as without `/proc`.
     pub process: Option<ProcessIdentity>,
     /// Absolute path of the configuration file; `None` if the server was started with options instead.
     pub file: Option<PathBuf>,
@@ -42,20 +43,17 @@ pub struct ReloadStatus {
 #[serde(rename_all = "camelCase")]
 pub struct ProcessIdentity {
     pub id: u32,
-    /// Name of the program, cut to 15 bytes.
+    /// Name of the program, cut to 15 or 16 bytes.
     pub name: String,
-    /// Start of the process in clock ticks since the machine has booted.
-    start_ticks: u64,
+    /// Start of the process, in a format of its operating system.
+    started: String,
 }
 
 impl ProcessIdentity {
-    /// Reads the fields 2 and 22 of proc_pid_stat(5). Returns `None` if this user sees no such process.
+    /// Describes the process with this ID. Returns `None` if this user sees no such process.
     pub fn of(id: u32) -> Option<ProcessIdentity> {
-        let text = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-        // The name is in parentheses, and can itself contain spaces and parentheses. Field 3 follows it.
-        let (name, fields) = text.split_once('(')?.1.rsplit_once(") ")?;
-        let start_ticks = fields.split(' ').nth(19)?.parse().ok()?;
-        Some(ProcessIdentity { id, name: name.to_owned(), start_ticks })
+        let ProcessFacts { name, started } = process_facts(id)?;
+        Some(ProcessIdentity { id, name, started })
     }
 }
 

@@ -13,7 +13,7 @@ const CRATE_USERS: &[(&str, &[&str])] = &[
     ("kube::", &["source/"]),
     ("k8s_openapi", &["source/"]),
     ("signpost_federation", &["federate.rs", "cli/federate.rs", "report/status/"]),
-    ("hickory_resolver", &["daemon/resolver", "diagnose/query.rs"]),
+    ("hickory_resolver", &["daemon/resolver", "system/"]),
     ("hickory_proto", &["acme", "diagnose", "report/", "query_log.rs"]),
     ("libc::", &["net/", "files/atomic.rs"]),
     ("axum", &["admin.rs", "admin/"]),

@@ -4,7 +4,6 @@
 #![allow(unsafe_code, reason = "calls the C library and a processor instruction")]
 
 use std::mem::MaybeUninit;
-#[cfg(not(any(loom, miri)))]
 use std::ops::Range;
 
 /// Size of a huge page in bytes on x86-64, and on arm64 with 4 KiB pages.
@@ -26,26 +25,20 @@ pub fn prefetch<T>(address: *const T) {
 /// Advises the kernel to use huge pages for memory that will be written, because they cause fewer TLB misses.
 /// A kernel without huge pages ignores the hint.
 pub fn prefer_huge_pages<T>(memory: &mut [MaybeUninit<T>]) {
-    #[cfg(not(any(loom, miri)))]
-    {
-        // Only the huge pages that are completely inside the memory.
-        let Range { start, end } = memory.as_mut_ptr_range();
-        advise(
-            start,
-            start.addr().next_multiple_of(HUGE_PAGE_SIZE),
-            end.addr() & !(HUGE_PAGE_SIZE - 1),
-            libc::MADV_HUGEPAGE,
-        );
-    }
-    #[cfg(any(loom, miri))]
-    let _ = memory;
+    // Only the huge pages that are completely inside the memory.
+    let Range { start, end } = memory.as_mut_ptr_range();
+    advise(
+        start,
+        start.addr().next_multiple_of(HUGE_PAGE_SIZE),
+        end.addr() & !(HUGE_PAGE_SIZE - 1),
+        Advice::UseHugePages,
+    );
 }
 
 /// Converts `values` to a boxed slice, and asks the kernel to move a large slice to huge pages (needs Linux 6.1). The move
 /// is needed because the allocator often reuses memory that already consists of normal pages.
 pub fn into_huge_pages<T>(values: Vec<T>) -> Box<[T]> {
     let mut values = values.into_boxed_slice();
-    #[cfg(not(any(loom, miri)))]
     if size_of_val(&*values) > HUGE_PAGE_SIZE {
         // Includes the huge pages at both ends, which also contain neighbouring memory.
         let Range { start, end } = values.as_mut_ptr_range();
@@ -53,7 +46,7 @@ pub fn into_huge_pages<T>(values: Vec<T>) -> Box<[T]> {
             start,
             start.addr() & !(HUGE_PAGE_SIZE - 1),
             end.addr().next_multiple_of(HUGE_PAGE_SIZE),
-            libc::MADV_COLLAPSE,
+            Advice::MoveToHugePages,
         );
     }
     values
@@ -82,13 +75,26 @@ pub fn return_freed_memory() {
     }
 }
 
-/// Calls `madvise` for the pages from `start` to `end`, which `memory` overlaps. `advice` must not change
-/// their contents.
-#[cfg(not(any(loom, miri)))]
-fn advise<T>(memory: *mut T, start: usize, end: usize, advice: libc::c_int) {
+/// Advice about memory that does not change its contents.
+enum Advice {
+    UseHugePages,
+    MoveToHugePages,
+}
+
+/// Calls `madvise` for the pages from `start` to `end`, which `memory` overlaps.
+#[cfg(all(target_os = "linux", not(any(loom, miri))))]
+fn advise<T>(memory: *mut T, start: usize, end: usize, advice: Advice) {
+    let advice = match advice {
+        Advice::UseHugePages => libc::MADV_HUGEPAGE,
+        Advice::MoveToHugePages => libc::MADV_COLLAPSE,
+    };
     if start < end {
         // SAFETY: the advice changes no contents, even of neighbouring memory, and the kernel ignores pages
         // that are not mapped. An error only means that the kernel does not follow the advice.
         unsafe { libc::madvise(memory.with_addr(start).cast(), end - start, advice) };
     }
 }
+
+/// Does nothing, because only the kernel of Linux takes this advice.
+#[cfg(not(all(target_os = "linux", not(any(loom, miri)))))]
+fn advise<T>(_memory: *mut T, _start: usize, _end: usize, _advice: Advice) {}

@@ -6,6 +6,9 @@
 //! - A `worker` answers the frames of one [`socket`] with a [`FrameHandler`]. `frame` reads and writes the headers.
 //!
 //! The crate only moves datagrams. The program that uses it provides the answers, as a [`XdpHost`].
+//! On systems other than Linux, the crate is empty.
+
+#![cfg(target_os = "linux")]
 
 pub mod assembler;
 mod attachment;

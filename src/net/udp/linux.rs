@@ -6,14 +6,14 @@ mod sys;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use signpost_core::dns::wire::batch::{DatagramBatch, TIMING_INTERVAL};
 
 pub use self::socket::{Socket, bind, share};
 pub use self::sys::{Batch, WaitMode};
+use super::check_receive_error;
 use crate::metrics::UdpCounters;
 use crate::net::datagram::AnswerHandler;
 
@@ -24,8 +24,6 @@ const BUSY_BATCH: usize = 4;
 const RECEIVE_ATTEMPTS: usize = 8;
 /// Maximum number of batches that are still answered after the stop: 8,192 datagrams.
 const MAX_BATCHES_AT_STOP: usize = 256;
-/// Pause after a receive error such as lack of memory, so that the worker does not use a whole core.
-const ERROR_PAUSE: Duration = Duration::from_millis(1);
 
 /// Handle that stops a worker, also when dropped.
 pub struct Stopper {
@@ -81,7 +79,7 @@ impl<H: Handler> UdpWorker<H> {
         while !self.stopping.load(Ordering::Acquire) {
             match self.receive(&mut batch) {
                 Ok(()) => self.handle(&mut batch),
-                Err(error) => self.check_receive_error(error)?,
+                Err(error) => check_receive_error(error, self.handler.counters())?,
             }
         }
 
@@ -89,7 +87,7 @@ impl<H: Handler> UdpWorker<H> {
             match batch.receive(&self.socket, WaitMode::No) {
                 Ok(()) => self.handle(&mut batch),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(error) => self.check_receive_error(error)?,
+                Err(error) => check_receive_error(error, self.handler.counters())?,
             }
         }
         Ok(())
@@ -105,21 +103,6 @@ impl<H: Handler> UdpWorker<H> {
             }
         }
         batch.receive(&self.socket, WaitMode::ForOne)
-    }
-
-    /// Returns a receive error if it is permanent. Otherwise counts it and pauses.
-    fn check_receive_error(&mut self, error: io::Error) -> io::Result<()> {
-        match error.raw_os_error() {
-            // These are programming errors, so the next call would fail in the same way.
-            Some(libc::EBADF | libc::EFAULT | libc::EINVAL | libc::ENOTSOCK) => Err(error),
-            Some(libc::EINTR | libc::EAGAIN) => Ok(()),
-            // An ICMP error caused by an earlier answer, or lack of memory.
-            _ => {
-                self.handler.counters().count_receive_error();
-                thread::sleep(ERROR_PAUSE);
-                Ok(())
-            }
-        }
     }
 
     fn handle(&mut self, batch: &mut Batch) {

@@ -6,7 +6,6 @@ use std::process::ExitStatus;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process_group, waitid, waitpgid};
-use rustix::thread::{CapabilitySet, capabilities, clear_ambient_capability_set};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::signal::unix::{self, SignalKind, signal};
 
@@ -57,8 +56,11 @@ impl PluginGroups {
 }
 
 /// Keeps a plugin from inheriting the capabilities for XDP that systemd grants to this process.
+#[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "`Command` has no safe way to change the capabilities of the child")]
 fn clear_ambient_capabilities(command: &mut Command) {
+    use rustix::thread::{CapabilitySet, capabilities, clear_ambient_capability_set};
+
     // The hook makes the start of a process much slower. Ambient capabilities are always inheritable, too.
     let for_xdp = CapabilitySet::NET_RAW | CapabilitySet::NET_ADMIN | CapabilitySet::BPF;
     if capabilities(None).is_ok_and(|sets| !sets.inheritable.intersects(for_xdp)) {
@@ -90,6 +92,7 @@ impl PluginProcess {
             return Err(io::Error::other("signpost is stopping"));
         }
         groups.reap();
+        #[cfg(target_os = "linux")]
         clear_ambient_capabilities(command);
         let child = command.process_group(0).kill_on_drop(true).spawn()?;
         let id = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));

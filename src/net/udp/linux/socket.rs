@@ -8,7 +8,7 @@ use std::time::Duration;
 use libc::c_int;
 use socket2::{Domain, Protocol, Type};
 
-use super::sys::set_option;
+use crate::net::udp::set_option;
 
 /// Size of the send buffer in octets. With the default of 208 KiB, answers that wait for a link address (ARP,
 /// NDP) could fill it, and any host on the link can cause that.

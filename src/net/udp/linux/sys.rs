@@ -1,11 +1,10 @@
-//! System calls that need `unsafe`: recvmmsg(2) and sendmmsg(2) with their buffers, and the socket options that
-//! `socket2` lacks.
+//! System calls that need `unsafe`: recvmmsg(2) and sendmmsg(2) with their buffers.
 
-#![allow(unsafe_code, reason = "calls recvmmsg, sendmmsg and setsockopt")]
+#![allow(unsafe_code, reason = "calls recvmmsg and sendmmsg")]
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd};
 use std::ptr::{self, NonNull};
 
 use libc::{c_int, c_uint, c_void, iovec, mmsghdr, sockaddr_in, sockaddr_in6, socklen_t};
@@ -367,15 +366,6 @@ impl Drop for Batch {
         // SAFETY: `storage` came from `Box::leak` in `new`, and is freed only here.
         drop(unsafe { Box::from_raw(self.storage.as_ptr()) });
     }
-}
-
-/// Sets a socket option whose value is an integer.
-pub(super) fn set_option(socket: BorrowedFd<'_>, level: c_int, name: c_int, value: c_int) -> io::Result<()> {
-    let pointer = ptr::from_ref(&value).cast::<c_void>();
-    let length = size_of::<c_int>() as socklen_t;
-    // SAFETY: the pointer and length describe `value`, which outlives the call; the descriptor is open.
-    let result = unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, pointer, length) };
-    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 #[cfg(test)]

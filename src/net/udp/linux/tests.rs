@@ -1,6 +1,8 @@
 //! Tests of sockets and workers.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::thread;
+use std::time::Duration;
 
 use signpost_core::model::{ClusterId, View, ViewRule};
 use signpost_core::settings::{Config, RateLimitConfig};
