@@ -10,22 +10,14 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 cargo=${CARGO:-cargo} program=target/image/signpost out=target/release-files
 
 version=$("$program" --version | cut -d' ' -f2)
-name=signpost-$version-linux-$(go env GOHOSTARCH)
-# The time of the last commit makes the archive the same in each build.
+platform=linux-$(go env GOHOSTARCH)
+name=signpost-$version-$platform
+# The time of the last commit makes the files the same in each build.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 export SOURCE_DATE_EPOCH
 
 rm -rf "$out"
-mkdir -p "$out/$name/completions"
-git ls-files -z LICENSE '[A-Z]*.md' benches/RESULTS.md config docs zones | xargs -0 cp --parents --target-directory "$out/$name"
-cp "$program" "$out/$name/"
-"$program" man "$out/$name/man1"
-for shell in bash:signpost fish:signpost.fish zsh:_signpost; do
-    "$program" completions "${shell%:*}" >"$out/$name/completions/${shell#*:}"
-done
-tar --create --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" --directory "$out" "$name" |
-    gzip -9n >"$out/$name.tar.gz"
-rm -r "${out:?}/$name"
+release/archive.sh "$program" "$platform"
 
 # cargo-cyclonedx writes one file beside each Cargo.toml of the workspace. That of the program lists all its crates.
 "$cargo" install --locked --debug --root target/tools cargo-cyclonedx@0.5.10

@@ -1,5 +1,5 @@
-# Publishes a release for a tag such as v0.1.0: archives for amd64 and arm64, the image and the Helm charts. The image, the
-# charts and the checksums are signed without a key, with the identity of this workflow (Sigstore).
+# Publishes a release for a tag such as v0.1.0: archives for Linux (amd64, arm64) and macOS (arm64), the image and the Helm
+# charts. The image, the charts and the checksums are signed without a key, with the identity of this workflow (Sigstore).
 #
 # The repository variable REGISTRY must contain the host name of GitHub's container registry.
 name: release
@@ -52,8 +52,32 @@ jobs:
           path: target/release-files
           if-no-files-found: error
 
+  macos:
+    runs-on: macos-15
+    env:
+      PROGRAM: target/aarch64-apple-darwin/dist/signpost
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Install the Rust version of Cargo.toml
+        run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+      - run: cargo build --locked --profile dist --bin signpost --target aarch64-apple-darwin
+      - name: Check that the tag is the version of the program
+        run: test "$("$PROGRAM" --version)" = "signpost ${GITHUB_REF_NAME#v}"
+      - name: Query the demo
+        run: |
+          sudo ifconfig lo0 alias 127.0.0.2
+          release/smoke-test.sh "$PROGRAM"
+      - run: TAR=gtar release/archive.sh "$PROGRAM" darwin-arm64
+      - uses: actions/upload-artifact@v4
+        with:
+          name: macos
+          path: target/release-files
+          if-no-files-found: error
+
   publish:
-    needs: [check, build]
+    needs: [check, build, macos]
     runs-on: ubuntu-24.04
     permissions:
       contents: write # the release
