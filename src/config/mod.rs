@@ -8,6 +8,7 @@
 //! settings read.
 
 mod federate;
+mod key_encoding;
 mod keys;
 mod machine;
 pub mod peer_key;

@@ -6,15 +6,10 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use signpost_core::settings::PeerKey;
 
+use super::key_encoding::{ed25519_pkcs8, ed25519_spki, pkcs8_from_pem, pkcs8_to_pem};
 use super::keys::write_new;
 use super::machine::read_secret_file;
 use super::shell_word;
-
-/// DER in front of the 32 octets of a public key (RFC 8410 section 10.1).
-const PUBLIC_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
-/// DER in front of the 32 octets of a private key (RFC 8410 section 10.3). ring writes version 2 of PKCS #8 instead,
-/// which not all tools read.
-pub(super) const PRIVATE_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 /// Reads a key. Errors name the file, and never contain its content.
 pub fn read(path: &Path) -> Result<PeerKey, String> {
@@ -25,21 +20,21 @@ pub fn read(path: &Path) -> Result<PeerKey, String> {
     parse(&text).ok_or_else(|| format!("{} is not an unencrypted private Ed25519 key in PEM", path.display()))
 }
 
-/// Parses the content of a key file.
+/// Parses the content of a key file. The lines BEGIN and END may both be missing.
 pub fn parse(text: &str) -> Option<PeerKey> {
-    let digits: String = text.lines().map(str::trim).filter(|line| !line.starts_with("-----")).collect();
-    let pkcs8 = BASE64_STANDARD.decode(digits).ok()?;
+    let pkcs8 = match pkcs8_from_pem(text) {
+        Some(pkcs8) => pkcs8,
+        None => BASE64_STANDARD.decode(text.split_whitespace().collect::<String>()).ok()?,
+    };
     let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&pkcs8).ok()?;
-    Some(PeerKey { public: BASE64_STANDARD.encode([PUBLIC_PREFIX, pair.public_key().as_ref()].concat()), pkcs8 })
+    Some(PeerKey { public: BASE64_STANDARD.encode(ed25519_spki(pair.public_key().as_ref())), pkcs8 })
 }
 
 /// Returns the content of a file with a new key.
 pub fn generate() -> Result<String, getrandom::Error> {
     let mut seed = [0; 32];
     getrandom::fill(&mut seed)?;
-    let digits = BASE64_STANDARD.encode([PRIVATE_PREFIX, &seed].concat());
-    let [begin, end] = ["BEGIN", "END"].map(|word| format!("-----{word} PRIVATE KEY-----"));
-    Ok(format!("{begin}\n{digits}\n{end}\n"))
+    Ok(pkcs8_to_pem(&ed25519_pkcs8(&seed)))
 }
 
 /// Reads a key, and creates it first if the file does not exist.
@@ -49,4 +44,37 @@ pub fn read_or_create(path: &Path) -> Result<PeerKey, String> {
         create().map_err(|error| format!("{}: cannot be written: {error}", path.display()))?;
     }
     read(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Example key pair of RFC 8410 section 10.
+    const PRIVATE: &str = "MC4CAQAwBQYDK2VwBCIEINTuctv5E1hK1bbY8fdp+K06/nwoy/HU++CXqI9EdVhC";
+    const PUBLIC: &str = "MCowBQYDK2VwAyEAGb9ECWmEzf6FQbrBZ9w7lshQhqowtrbLDFw4rXAxZuE=";
+
+    #[test]
+    fn the_public_key_is_that_of_openssl() {
+        let file = format!("-----BEGIN PRIVATE KEY-----\n{PRIVATE}\n-----END PRIVATE KEY-----\n");
+        for text in [file, format!("{PRIVATE}\n")] {
+            assert_eq!(parse(&text).unwrap().public, PUBLIC);
+        }
+    }
+
+    #[test]
+    fn a_new_key_is_read_again() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("peer.key");
+        let key = read_or_create(&path).unwrap();
+        assert_eq!(read_or_create(&path), Ok(key));
+    }
+
+    #[test]
+    fn a_public_key_is_rejected_without_quoting_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("-----BEGIN PUBLIC KEY-----\n{PUBLIC}\n-----END PUBLIC KEY-----\n")).unwrap();
+        let expected = format!("{} is not an unencrypted private Ed25519 key in PEM", file.path().display());
+        assert_eq!(read(file.path()), Err(expected));
+    }
 }

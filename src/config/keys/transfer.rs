@@ -12,22 +12,12 @@ use signpost_core::dns::dnssec::{Algorithm, is_ds_of, key_tag};
 use signpost_core::dns::names::Name;
 
 use super::{KeyFile, PrivateKey, write_new};
+use crate::config::key_encoding::{ed25519_pkcs8, p256_pkcs8, pkcs8_from_pem, pkcs8_secret};
 use crate::config::machine::read_secret_file;
-use crate::config::peer_key;
 use crate::files::atomic::create_private_directory;
 
 /// Length of a private key in octets, which is the same for both algorithms.
 const SECRET_LENGTH: usize = 32;
-/// PKCS #8 encoding of a P-256 key before its private part, and between its private and public parts (RFC 5915).
-const P256_PKCS8: [&[u8]; 2] = [
-    b"\x30\x81\x87\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\
-      \x04\x6d\x30\x6b\x02\x01\x01\x04\x20",
-    b"\xa1\x44\x03\x42\x00\x04",
-];
-/// Tags of DER.
-const INTEGER: u8 = 0x02;
-const OCTET_STRING: u8 = 0x04;
-const SEQUENCE: u8 = 0x30;
 /// Content of BIND's state file for a key that signs everything, and that all resolvers know. Without this file, BIND takes
 /// the key for a pure key-signing key, and its default policy replaces it at once.
 const BIND_STATE: &str = "Length: 256\nLifetime: 0\nKSK: yes\nZSK: yes\nGoalState: omnipresent\nDNSKEYState: omnipresent\n\
@@ -147,48 +137,23 @@ fn list_files(source: &Path) -> Result<Vec<PathBuf>, String> {
 
 /// Returns the private key in a file of BIND or in a PEM file, or `None` if it is of another kind.
 fn parse_secret(text: &str) -> Option<Vec<u8>> {
-    let decode = |text: &str| BASE64_STANDARD.decode(text.split_whitespace().collect::<String>()).ok();
-    let number = match text.split_once("-----BEGIN PRIVATE KEY-----") {
-        Some((_, rest)) => pkcs8_secret(&decode(rest.split_once('-')?.0)?)?.to_vec(),
-        None => decode(text.lines().find_map(|line| line.strip_prefix("PrivateKey:"))?)?,
+    let number = match pkcs8_from_pem(text) {
+        Some(pkcs8) => pkcs8_secret(&pkcs8)?.to_vec(),
+        None => {
+            let field = text.lines().find_map(|line| line.strip_prefix("PrivateKey:"))?;
+            BASE64_STANDARD.decode(field.split_whitespace().collect::<String>()).ok()?
+        }
     };
     // ring needs the exact length, but other programs add or omit leading zeros.
     let digits = &number[number.iter().take_while(|octet| **octet == 0).count()..];
     Some([&[0; SECRET_LENGTH][..SECRET_LENGTH.checked_sub(digits.len())?], digits].concat())
 }
 
-/// Returns the private part of a key for an elliptic curve in the format PKCS #8.
-fn pkcs8_secret(mut der: &[u8]) -> Option<&[u8]> {
-    let mut fields = take_element(&mut der, SEQUENCE)?;
-    take_element(&mut fields, INTEGER)?;
-    take_element(&mut fields, SEQUENCE)?;
-    let mut key = take_element(&mut fields, OCTET_STRING)?;
-    // Only ECDSA has a further structure, which starts with its version.
-    if let Some(structure) = take_element(&mut key, SEQUENCE) {
-        key = structure;
-        take_element(&mut key, INTEGER)?;
-    }
-    take_element(&mut key, OCTET_STRING)
-}
-
-/// Removes the first element from `der` and returns its content, if it has this tag and at most 255 octets.
-fn take_element<'a>(der: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
-    let whole: &'a [u8] = der;
-    let (content, rest) = match whole.strip_prefix(&[tag])? {
-        [0x81, length, rest @ ..] | [length @ 0..=0x7f, rest @ ..] => rest.split_at_checked(usize::from(*length))?,
-        _ => return None,
-    };
-    *der = rest;
-    Some(content)
-}
-
 /// Joins a private key and the RDATA of a DNSKEY record. Returns `None` if they do not belong together.
 fn key_pair(secret: &[u8], dnskey: &[u8]) -> Option<PrivateKey> {
     let (&[.., algorithm], public_key) = dnskey.split_first_chunk::<4>()?;
-    let pkcs8 = match algorithm == Algorithm::Ed25519 as u8 {
-        true => [peer_key::PRIVATE_PREFIX, secret].concat(),
-        false => [P256_PKCS8[0], secret, P256_PKCS8[1], public_key].concat(),
-    };
+    let is_ed25519 = algorithm == Algorithm::Ed25519 as u8;
+    let pkcs8 = if is_ed25519 { ed25519_pkcs8(secret) } else { p256_pkcs8(secret, public_key) };
     let key = PrivateKey { algorithm, pkcs8: BASE64_STANDARD.encode(pkcs8) };
     key.load().is_ok_and(|loaded| loaded.dnskey == dnskey).then_some(key)
 }
@@ -196,6 +161,27 @@ fn key_pair(secret: &[u8], dnskey: &[u8]) -> Option<PrivateKey> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::key_encoding::pkcs8_to_pem;
+
+    #[test]
+    fn keys_are_imported_from_an_export_and_from_pem() {
+        let zone = Name::parse("example.com.").unwrap();
+        for algorithm in [Algorithm::EcdsaP256Sha256, Algorithm::Ed25519] {
+            let temporary = tempfile::tempdir().unwrap();
+            let directory = temporary.path();
+            let key = PrivateKey::generate(algorithm).unwrap();
+            let pem_file = directory.join("key.pem");
+            fs::write(&pem_file, pkcs8_to_pem(&BASE64_STANDARD.decode(&key.pkcs8).unwrap())).unwrap();
+            let keys = KeyFile::create_with(directory, &zone, key, KeyFile::DEFAULT_TTL).unwrap();
+            let bind_file = export(directory, &zone, &directory.join("exported")).unwrap();
+
+            let published = PublishedKeys { dnskeys: vec![keys.active.dnskey.to_vec()], ds: Vec::new() };
+            for file in [pem_file, bind_file] {
+                let imported = published.find_private_key(&zone, &file).unwrap();
+                assert_eq!(imported.load().unwrap().dnskey, keys.active.dnskey);
+            }
+        }
+    }
 
     #[test]
     fn leading_zeros_do_not_change_a_key() {
