@@ -1,6 +1,10 @@
 //! Server for peers: keeps a reduced copy of this instance's own cluster, and streams it to the instances of other clusters.
 //! [`source::peer`](crate::source::peer) is the other end, and docs/reference/peers.md has the rules.
 //!
+//! The own cluster is the one in which this instance runs. A reader is an instance in another cluster that receives a
+//! stream. The stream consists of lines, each one JSON object, which are compressed in blocks. A ballot has the probe
+//! results that an instance writes to its Lease.
+//!
 //! | module | content |
 //! |---|---|
 //! | `progress` | decision whether the own cluster is known well enough to serve it |

@@ -1,4 +1,7 @@
-//! Reduced copy of the own cluster. The driver writes it, and each stream starts with its lines and then follows its changes.
+//! Reduced copy of the own cluster: the objects that DNS names need, each encoded as a line of the stream.
+//!
+//! The driver, which is the task that applies updates to the index, writes the copy through a [`CopyWriter`]. Each stream
+//! starts with all lines of the copy, and then follows its changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use signpost_core::control::Control;
 use signpost_core::index::{Object, ObjectKey, ObjectKind, Update};
+use signpost_core::model::health::Ballot;
 use signpost_core::model::{ClusterId, Label};
 use signpost_core::pacing::paced;
 use tokio::sync::{Notify, broadcast};
@@ -14,13 +18,14 @@ use super::progress::{NOT_LISTED, SourceProgress};
 use super::stream::{Subscription, WrittenBallot};
 use crate::source::convert::{ballot_annotations, is_valid_key};
 use crate::source::peer::format::{ClusterFacts, KindVersions, StreamLine, pack};
-use crate::source::status::SourceStatus;
+use crate::source::status::{KindProgress, SourceStatus};
 
-/// Number of blocks by which a reader may lag. All readers share one queue.
+/// Number of blocks by which a reader may lag before its stream ends. All readers share one queue.
 const MAX_QUEUED_BLOCKS: usize = 4_096;
+/// Number of ballots by which a reader may lag before its stream ends.
 const MAX_QUEUED_BALLOTS: usize = 64;
 
-/// Copy of the own cluster, which the driver shares with the server.
+/// Copy of the own cluster, which the driver shares with the server for peers.
 pub struct ClusterCopy {
     state: Mutex<CopyState>,
     /// Request to the driver to call [`CopyWriter::publish`], although nothing has changed.
@@ -29,228 +34,391 @@ pub struct ClusterCopy {
     pub lists_requested: Notify,
 }
 
+/// Content of a [`ClusterCopy`]. One lock covers both fields, so a new stream neither misses nor repeats a change.
 struct CopyState {
-    /// Encoded line of each object, in the order of [`ObjectKind::ALL`].
-    lines: [BTreeMap<ObjectKey, Bytes>; ObjectKind::ALL.len()],
-    /// State of the streams, or the reason why there are none. Dropping it ends them.
+    lines: StoredLines,
+    /// State that all streams share, or the reason why this replica serves none. Dropping the state ends the streams.
     served: Result<ServedCluster, &'static str>,
 }
 
-struct ServedCluster {
-    facts: ClusterFacts,
-    progress: SourceProgress,
-    /// Version of each kind at its last change in the copy.
-    versions: KindVersions,
-    status: Arc<SourceStatus>,
-    changes: broadcast::Sender<Bytes>,
-    ballots: broadcast::Sender<Arc<WrittenBallot>>,
+impl Default for CopyState {
+    /// Returns a copy without objects, which serves no streams.
+    fn default() -> CopyState {
+        CopyState { lines: StoredLines::default(), served: Err(NOT_LISTED) }
+    }
 }
 
 impl Default for ClusterCopy {
+    /// Returns a copy without objects, which serves no streams until a [`CopyWriter`] has filled it.
     fn default() -> ClusterCopy {
-        let state = Mutex::new(CopyState { lines: Default::default(), served: Err(NOT_LISTED) });
-        ClusterCopy { state, progress_requested: Notify::new(), lists_requested: Notify::new() }
+        ClusterCopy { state: Mutex::default(), progress_requested: Notify::new(), lists_requested: Notify::new() }
     }
 }
 
 impl ClusterCopy {
-    /// Starts a stream. The error says why this replica serves none.
+    /// Starts a stream for one reader. It begins with the cluster's name and location, its resourceVersions and all objects,
+    /// and continues with later changes and ballots. The error says why this replica serves no streams at present.
     pub fn subscribe(&self) -> Result<Subscription, &'static str> {
         let state = self.lock();
         let served = state.served.as_ref().map_err(|reason| *reason)?;
-        let head = [StreamLine::Cluster(served.facts.clone()), StreamLine::Versions(served.versions.clone())];
-        let lines =
-            head.iter().map(StreamLine::encode).chain(state.lists(&ObjectKind::ALL, &served.progress)).collect();
+        let mut lines = vec![
+            StreamLine::Cluster(served.facts.clone()).encode(),
+            StreamLine::Versions(served.versions.clone()).encode(),
+        ];
+        lines.extend(state.lines.list(&ObjectKind::ALL, &served.progress));
         Ok(Subscription::new(lines, served.changes.subscribe(), served.ballots.subscribe(), served.status.clone()))
     }
 
+    /// Returns how far the source had read the API server when the copy was last brought up to date. The error says why
+    /// this replica serves no streams at present.
     pub(super) fn progress(&self) -> Result<SourceProgress, &'static str> {
-        self.lock().served.as_ref().map(|served| served.progress.clone()).map_err(|reason| *reason)
+        match &self.lock().served {
+            Ok(served) => Ok(served.progress.clone()),
+            Err(reason) => Err(reason),
+        }
     }
 
+    /// Locks the content of the copy, even if a thread has panicked while it held the lock.
     fn lock(&self) -> MutexGuard<'_, CopyState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl CopyState {
-    /// Returns the lines of the lists of `kinds`.
-    fn lists(&self, kinds: &[ObjectKind], progress: &SourceProgress) -> Vec<Bytes> {
-        let start =
-            StreamLine::Lists(kinds.iter().map(|kind| (kind.label().to_owned(), progress.state(*kind))).collect());
-        let complete = kinds.iter().filter(|kind| progress.state(**kind).is_complete());
-        let objects = complete.flat_map(|kind| self.lines[*kind as usize].values().cloned());
-        [start.encode()].into_iter().chain(objects).chain([StreamLine::Listed {}.encode()]).collect()
-    }
+/// Encoded `put` line of each object in the copy. The maps are in the order of [`ObjectKind::ALL`].
+#[derive(Default)]
+struct StoredLines([BTreeMap<ObjectKey, Bytes>; ObjectKind::ALL.len()]);
 
-    /// Stores the new lines of objects; `None` deletes one. Returns the lines that tell readers of the differences.
-    fn store(&mut self, lines: Vec<(ObjectKind, ObjectKey, Option<Bytes>)>) -> Vec<(ObjectKind, Bytes)> {
-        let mut changed = Vec::new();
-        let mut deleted = Vec::new();
-        for (kind, key, line) in lines {
-            let stored = &mut self.lines[kind as usize];
-            if let Some(line) = line {
-                changed.extend((stored.insert(key, line.clone()).as_ref() != Some(&line)).then_some((kind, line)));
-            } else if stored.remove(&key).is_some() {
-                deleted.push((kind, StreamLine::Delete { kind: kind.label().to_owned(), key }.encode()));
+/// Current state of an object that may differ from its line in the copy.
+struct ObjectLine {
+    kind: ObjectKind,
+    key: ObjectKey,
+    /// Encoded `put` line; `None` if the object does not exist, or if readers must not have it.
+    line: Option<Bytes>,
+}
+
+/// Encoded `put` or `delete` line that tells readers about a change of one object.
+struct ChangeLine {
+    kind: ObjectKind,
+    line: Bytes,
+}
+
+impl StoredLines {
+    /// Returns the lines with which a reader replaces all its objects of `kinds`: a start line that says whether each kind
+    /// could be listed, one line for each object, and an end line.
+    fn list(&self, kinds: &[ObjectKind], progress: &SourceProgress) -> Vec<Bytes> {
+        let states = kinds.iter().map(|kind| (kind.label().to_owned(), progress.state(*kind))).collect();
+        let mut lines = vec![StreamLine::Lists(states).encode()];
+        for &kind in kinds {
+            // The objects of a kind that cannot be listed may be outdated. The reader keeps those that it has.
+            if progress.state(kind).is_complete() {
+                lines.extend(self.0[kind as usize].values().cloned());
             }
         }
-        // Pods arrive before their Service, and a Service before its route. They leave in the opposite order.
-        for lines in [&mut changed, &mut deleted] {
-            lines.sort_by_key(|(kind, _)| (*kind != ObjectKind::EndpointSlice, *kind));
+        lines.push(StreamLine::Listed {}.encode());
+        lines
+    }
+
+    /// Stores the lines of `objects`, and deletes the objects that have none. Returns a line for each actual change, in the
+    /// order in which readers must apply them.
+    fn store(&mut self, objects: Vec<ObjectLine>) -> Vec<ChangeLine> {
+        let mut puts = Vec::new();
+        let mut deletions = Vec::new();
+        for ObjectLine { kind, key, line } in objects {
+            let stored = &mut self.0[kind as usize];
+            if let Some(line) = line {
+                let previous = stored.insert(key, line.clone());
+                if previous.as_ref() != Some(&line) {
+                    puts.push(ChangeLine { kind, line });
+                }
+            } else if stored.remove(&key).is_some() {
+                let line = StreamLine::Delete { kind: kind.label().to_owned(), key }.encode();
+                deletions.push(ChangeLine { kind, line });
+            }
         }
-        changed.into_iter().chain(deleted.into_iter().rev()).collect()
+
+        // An object arrives before those that depend on it, and is deleted after them.
+        puts.sort_by_key(ChangeLine::dependency_order);
+        deletions.sort_by_key(ChangeLine::dependency_order);
+        puts.into_iter().chain(deletions.into_iter().rev()).collect()
     }
 }
 
-/// Writer of a [`ClusterCopy`].
+impl ChangeLine {
+    /// Returns a sort key that puts EndpointSlices before Services, and Services before the routes that need them.
+    fn dependency_order(&self) -> (bool, ObjectKind) {
+        // `false` sorts first. The other kinds keep the order of their declaration.
+        (self.kind != ObjectKind::EndpointSlice, self.kind)
+    }
+}
+
+/// State that all streams share while this replica serves its cluster.
+struct ServedCluster {
+    /// Name, UID and location of the cluster, as last sent to readers.
+    facts: ClusterFacts,
+    /// Progress of the source when the copy was last brought up to date.
+    progress: SourceProgress,
+    /// resourceVersion of each kind at its last change in the copy.
+    versions: KindVersions,
+    status: Arc<SourceStatus>,
+    /// Queue of compressed blocks with changes, of which each stream has a receiver.
+    changes: broadcast::Sender<Bytes>,
+    ballots: broadcast::Sender<Arc<WrittenBallot>>,
+}
+
+/// State of the own cluster, besides its objects, at one call of [`CopyWriter::publish`].
+struct ClusterReading {
+    facts: ClusterFacts,
+    /// Progress that was read before the queued updates were applied. The copy is at least this new.
+    progress: SourceProgress,
+    /// Progress of each kind that was read afterwards. No object in the copy is newer than its versions.
+    latest: [KindProgress; ObjectKind::ALL.len()],
+}
+
+impl ClusterReading {
+    /// Returns the newest resourceVersion of each of `kinds`, for a `versions` line. A reader repeats these in its next
+    /// request, so that another replica does not send it older objects.
+    fn versions_of(&self, kinds: impl IntoIterator<Item = ObjectKind>) -> KindVersions {
+        let mut versions = KindVersions::new();
+        for kind in kinds {
+            // Readers get no objects of a kind without a complete list. Ballots are never listed, so none can be outdated.
+            if self.progress.state(kind).is_complete() && !kind.is_vote() {
+                versions.insert(kind.label().to_owned(), self.latest[kind as usize].newest_version);
+            }
+        }
+        versions
+    }
+}
+
+impl ServedCluster {
+    /// Creates the state with which this replica starts to serve its cluster. Its queues have no readers yet.
+    fn new(reading: ClusterReading, status: Arc<SourceStatus>) -> ServedCluster {
+        ServedCluster {
+            versions: reading.versions_of(ObjectKind::ALL),
+            facts: reading.facts,
+            progress: reading.progress,
+            status,
+            changes: broadcast::Sender::new(MAX_QUEUED_BLOCKS),
+            ballots: broadcast::Sender::new(MAX_QUEUED_BALLOTS),
+        }
+    }
+
+    /// Queues for all readers the differences since the last call, and remembers `reading` for the next call.
+    ///
+    /// `changes` has the changed and deleted objects. `all_objects` is the whole copy after these changes.
+    fn send_differences(&mut self, reading: ClusterReading, mut changes: Vec<ChangeLine>, all_objects: &StoredLines) {
+        // A kind whose state has changed, for example from refused to listed, is sent as a whole list instead of changes.
+        let progress = &reading.progress;
+        let relisted_kinds = Vec::from_iter(
+            ObjectKind::ALL.into_iter().filter(|kind| progress.state(*kind) != self.progress.state(*kind)),
+        );
+        changes.retain(|change| progress.state(change.kind).is_complete() && !relisted_kinds.contains(&change.kind));
+
+        let mut changed_kinds = BTreeSet::from_iter(changes.iter().map(|change| change.kind));
+        changed_kinds.extend(&relisted_kinds);
+        // The line of a Service includes the readiness from its EndpointSlices, so it depends on their version too.
+        if changed_kinds.contains(&ObjectKind::Service) {
+            changed_kinds.insert(ObjectKind::EndpointSlice);
+        }
+        let new_versions = reading.versions_of(changed_kinds);
+
+        let mut lines = Vec::new();
+        if reading.facts != self.facts {
+            lines.push(StreamLine::Cluster(reading.facts.clone()).encode());
+        }
+        if !new_versions.is_empty() {
+            lines.push(StreamLine::Versions(new_versions.clone()).encode());
+        }
+        lines.extend(changes.into_iter().map(|change| change.line));
+        if !relisted_kinds.is_empty() {
+            lines.extend(all_objects.list(&relisted_kinds, progress));
+        }
+        for block in pack(lines) {
+            // Sending only fails if there is no reader. The remaining blocks then need no compression.
+            if self.changes.send(block).is_err() {
+                break;
+            }
+        }
+
+        self.versions.extend(new_versions);
+        self.facts = reading.facts;
+        self.progress = reading.progress;
+    }
+}
+
+/// Writer of a [`ClusterCopy`]. It takes most objects from the index, and stores the others itself.
 pub struct CopyWriter {
     copy: Arc<ClusterCopy>,
-    /// Objects of the kinds that the index does not store. Listed objects that are invalid have `None`, whatever their kind.
-    objects: BTreeMap<(ObjectKind, ObjectKey), Option<Object>>,
+    /// Objects that the index cannot provide: directives, load reports and ACME updates. `None` marks an object of any kind
+    /// that was invalid in the last list. Readers keep their last valid version of such an object.
+    unindexed: BTreeMap<(ObjectKind, ObjectKey), Option<Object>>,
+    /// Objects whose lines the next call of [`CopyWriter::publish`] encodes again.
     changed: BTreeSet<(ObjectKind, ObjectKey)>,
 }
 
 impl CopyWriter {
-    /// Empties `copy`, and ends its streams.
+    /// Creates the writer of `copy`. This empties the copy and ends its streams.
     pub fn new(copy: Arc<ClusterCopy>) -> CopyWriter {
-        *copy.lock() = CopyState { lines: Default::default(), served: Err(NOT_LISTED) };
-        CopyWriter { copy, objects: BTreeMap::new(), changed: BTreeSet::new() }
+        *copy.lock() = CopyState::default();
+        CopyWriter { copy, unindexed: BTreeMap::new(), changed: BTreeSet::new() }
     }
 
-    /// Notes an update of the own `cluster`. A ballot is sent at once. `limit` is the maximum number of objects that watch
-    /// events may add.
+    /// Takes from an update of the own `cluster` the data that the index does not store. Readers get it with the next call
+    /// of [`CopyWriter::publish`]. Only a ballot is sent at once.
+    ///
+    /// A new load report is dropped if this writer already stores `limit` objects.
     pub fn record(&mut self, cluster: &Label, update: &Update, limit: usize) {
         let kind = update.kind();
         match update {
             Update::Apply(object @ Object::Ballot(ballot)) => {
-                if let (Ok(served), true) = (&self.copy.lock().served, is_valid_key(&object.key())) {
-                    let instance = ballot.instance.to_string();
-                    let annotations = ballot_annotations(ballot, cluster);
-                    let _ = served.ballots.send(Arc::new(WrittenBallot { instance, annotations }));
+                if is_valid_key(&object.key()) {
+                    self.send_ballot(ballot, cluster);
                 }
             }
-            Update::Apply(object) if kind.indexed().is_some() => self.remove(kind, object.key()),
+            // The index has this valid version, so the object no longer needs a mark as invalid.
+            Update::Apply(object) if kind.indexed().is_some() => self.remove_unindexed(kind, object.key()),
             Update::Apply(object) => {
-                // Tenants can create load reports, which must not displace a drain.
-                if !kind.is_load() || self.objects.len() < limit || self.objects.contains_key(&(kind, object.key())) {
-                    self.insert(kind, object.key(), Some(object.clone()));
+                // Tenants can create any number of load reports. Other kinds are exempt, so that a drain is never dropped.
+                let exceeds_limit = kind.is_load()
+                    && self.unindexed.len() >= limit
+                    && !self.unindexed.contains_key(&(kind, object.key()));
+                if !exceeds_limit {
+                    self.insert_unindexed(kind, object.key(), Some(object.clone()));
                 }
             }
-            Update::Delete(_, key) => self.remove(kind, key.clone()),
-            Update::Reset { objects, keep, .. } => {
-                let mut old = BTreeMap::from_iter(self.objects.extract_if(.., |(other, _), _| *other == kind));
-                for key in keep {
-                    self.insert(kind, key.clone(), old.remove(&(kind, key.clone())).flatten());
-                }
-                for object in objects.iter().take_while(|_| kind.indexed().is_none()) {
-                    self.insert(kind, object.key(), Some(object.clone()));
-                }
-                self.changed.extend(old.into_keys());
-            }
+            Update::Delete(_, key) => self.remove_unindexed(kind, key.clone()),
+            Update::Reset { objects, keep, .. } => self.record_list(kind, objects, keep),
         }
     }
 
-    fn insert(&mut self, kind: ObjectKind, key: ObjectKey, object: Option<Object>) {
-        self.objects.insert((kind, key.clone()), object);
+    /// Queues for all readers a ballot that an instance has written in the own `cluster`. Without readers, the ballot is
+    /// dropped: each instance writes its next one within seconds.
+    fn send_ballot(&self, ballot: &Ballot, cluster: &Label) {
+        if let Ok(served) = &self.copy.lock().served {
+            let instance = ballot.instance.to_string();
+            let annotations = ballot_annotations(ballot, cluster);
+            let _ = served.ballots.send(Arc::new(WrittenBallot { instance, annotations }));
+        }
+    }
+
+    /// Replaces this writer's entries of `kind` with a new list from the API server, which consists of `valid_objects` and
+    /// the objects with `invalid_keys`. Marks the old and the new entries as changed.
+    fn record_list(&mut self, kind: ObjectKind, valid_objects: &[Object], invalid_keys: &[ObjectKey]) {
+        let mut previous =
+            BTreeMap::from_iter(self.unindexed.extract_if(.., |(stored_kind, _), _| *stored_kind == kind));
+        for key in invalid_keys {
+            let last_valid_version = previous.remove(&(kind, key.clone())).flatten();
+            self.insert_unindexed(kind, key.clone(), last_valid_version);
+        }
+        // The valid objects of other kinds are in the index.
+        if kind.indexed().is_none() {
+            for object in valid_objects {
+                self.insert_unindexed(kind, object.key(), Some(object.clone()));
+            }
+        }
+        self.changed.extend(previous.into_keys());
+    }
+
+    /// Stores an object that the index cannot provide, and marks it as changed so that readers get it. `None` stands for an
+    /// object that exists, but of which this writer has no valid version.
+    fn insert_unindexed(&mut self, kind: ObjectKind, key: ObjectKey, object: Option<Object>) {
+        self.unindexed.insert((kind, key.clone()), object);
         self.changed.insert((kind, key));
     }
 
-    fn remove(&mut self, kind: ObjectKind, key: ObjectKey) {
-        self.changed.extend(self.objects.remove_entry(&(kind, key)).map(|(id, _)| id));
+    /// Removes this writer's entry for an object, if it has one, and then marks the object as changed.
+    fn remove_unindexed(&mut self, kind: ObjectKind, key: ObjectKey) {
+        let id = (kind, key);
+        if self.unindexed.remove(&id).is_some() {
+            self.changed.insert(id);
+        }
     }
 
-    /// Brings the copy of the cluster `own` up to date, and sends the differences. `control` and this writer must have all
-    /// updates that were queued when `progress` was read.
+    /// Brings the copy up to date with the index, and sends the differences to all readers. `cluster` is the own cluster,
+    /// and `status` is that of its source.
+    ///
+    /// If `progress` is an error or the cluster is not synced, all streams end, and new ones are refused until a later call.
+    ///
+    /// `control` and this writer must have all updates that were queued when `progress` was read.
     pub fn publish(
         &mut self,
         control: &mut Control,
-        own: ClusterId,
+        cluster: ClusterId,
         status: &Arc<SourceStatus>,
         progress: Result<SourceProgress, &'static str>,
     ) {
-        let is_synced = control.index().is_synced(own);
-        let lines = if is_synced { self.encode_changes(control, own) } else { Vec::new() };
-        let facts = cluster_facts(control, own, status);
-        let newest = *status.progress();
-        let version = |kind: ObjectKind| (kind.label().to_owned(), newest[kind as usize].newest_version);
+        let is_synced = control.index().is_synced(cluster);
+        let encoded = if is_synced { self.encode_changed_objects(control, cluster) } else { Vec::new() };
+        let facts = cluster_facts(control, cluster, status);
+        let latest = *status.progress();
+        let reading = match progress {
+            Ok(progress) if is_synced => Ok(ClusterReading { facts, progress, latest }),
+            Ok(_) => Err(NOT_LISTED),
+            Err(reason) => Err(reason),
+        };
+
         let state = &mut *self.copy.lock();
-        let mut changes = state.store(lines);
-        let progress = progress.and_then(|progress| is_synced.then_some(progress).ok_or(NOT_LISTED));
-        let (mut served, progress) = match (std::mem::replace(&mut state.served, Err(NOT_LISTED)), progress) {
-            (Ok(served), Ok(progress)) => (served, progress),
-            (_, progress) => {
-                state.served = progress.map(|progress| ServedCluster {
-                    facts,
-                    versions: ObjectKind::ALL
-                        .into_iter()
-                        .filter(|kind| has_version(*kind, &progress))
-                        .map(version)
-                        .collect(),
-                    progress,
-                    status: status.clone(),
-                    changes: broadcast::Sender::new(MAX_QUEUED_BLOCKS),
-                    ballots: broadcast::Sender::new(MAX_QUEUED_BALLOTS),
-                });
-                return;
-            }
-        };
-        let relisted = Vec::from_iter(
-            ObjectKind::ALL.into_iter().filter(|kind| progress.state(*kind) != served.progress.state(*kind)),
-        );
-        changes.retain(|(kind, _)| progress.state(*kind).is_complete() && !relisted.contains(kind));
-        let mut kinds = BTreeSet::from_iter(changes.iter().map(|(kind, _)| *kind).chain(relisted.iter().copied()));
-        // The line of a Service has the readiness from its slices.
-        kinds.extend(kinds.contains(&ObjectKind::Service).then_some(ObjectKind::EndpointSlice));
-        let versions =
-            KindVersions::from_iter(kinds.into_iter().filter(|kind| has_version(*kind, &progress)).map(version));
-
-        let mut lines = Vec::from_iter((facts != served.facts).then(|| StreamLine::Cluster(facts.clone()).encode()));
-        lines.extend((!versions.is_empty()).then(|| StreamLine::Versions(versions.clone()).encode()));
-        lines.extend(changes.into_iter().map(|(_, line)| line));
-        if !relisted.is_empty() {
-            lines.extend(state.lists(&relisted, &progress));
+        let changes = state.lines.store(encoded);
+        match (&mut state.served, reading) {
+            (Ok(served), Ok(reading)) => served.send_differences(reading, changes, &state.lines),
+            // There are no readers yet. Each new one starts with the whole copy.
+            (Err(_), Ok(reading)) => state.served = Ok(ServedCluster::new(reading, status.clone())),
+            // This drops the queues, which ends all streams.
+            (_, Err(reason)) => state.served = Err(reason),
         }
-        // Sending only fails if there is no reader.
-        let _ = pack(lines).try_for_each(|block| served.changes.send(block).map(drop));
-        served.versions.extend(versions);
-        state.served = Ok(ServedCluster { facts, progress, ..served });
     }
 
-    /// Returns the current line of each object that may have changed; `None` if readers must not have it.
-    fn encode_changes(&mut self, control: &mut Control, own: ClusterId) -> Vec<(ObjectKind, ObjectKey, Option<Bytes>)> {
-        let of_index = control.take_changed_objects(own).unwrap_or_else(|| {
-            let of_kind = |kind: ObjectKind| {
-                let copied = Vec::from_iter(self.copy.lock().lines[kind as usize].keys().cloned());
-                control.index().object_keys(own, kind).into_iter().chain(copied).map(move |key| (kind, key))
-            };
-            ObjectKind::ALL.into_iter().flat_map(of_kind).collect()
-        });
-        self.changed.extend(paced(of_index));
-        let encode = |id: (ObjectKind, ObjectKey)| {
-            let object =
-                control.index().reduced_object(own, id.0, &id.1).map(Some).or_else(|| self.objects.get(&id).cloned());
-            let line = object
-                .filter(|_| is_valid_key(&id.1))
-                .map(|object| StreamLine::put(id.0, id.1.clone(), object).encode());
-            (id.0, id.1, line)
+    /// Encodes each object of the own `cluster` that may have changed since the last call, in the index or in this writer.
+    fn encode_changed_objects(&mut self, control: &mut Control, cluster: ClusterId) -> Vec<ObjectLine> {
+        let changed_in_index = match control.take_changed_objects(cluster) {
+            Some(changed) => changed,
+            // The index is new, as after a reload, so any object may differ from the copy.
+            None => self.keys_in_index_or_copy(control, cluster),
         };
-        paced(std::mem::take(&mut self.changed)).map(encode).collect()
+        // `paced` regularly yields the processor to other threads.
+        self.changed.extend(paced(changed_in_index));
+        let changed = std::mem::take(&mut self.changed);
+        paced(changed).map(|(kind, key)| self.encode_object(control, cluster, kind, key)).collect()
+    }
+
+    /// Returns kind and key of all objects that the index has for `cluster`, and of all objects in the copy. An object that
+    /// only the copy has may have been deleted. The result can have duplicates.
+    fn keys_in_index_or_copy(&self, control: &Control, cluster: ClusterId) -> Vec<(ObjectKind, ObjectKey)> {
+        let mut keys = Vec::new();
+        for kind in ObjectKind::ALL {
+            let in_copy = Vec::from_iter(self.copy.lock().lines.0[kind as usize].keys().cloned());
+            let in_index = control.index().object_keys(cluster, kind);
+            keys.extend(in_index.into_iter().chain(in_copy).map(|key| (kind, key)));
+        }
+        keys
+    }
+
+    /// Looks up an object of `cluster` in the index, or else in this writer, and encodes its `put` line. The result has no
+    /// line if the object was deleted, if no DNS name needs it, or if its key is invalid.
+    fn encode_object(&self, control: &Control, cluster: ClusterId, kind: ObjectKind, key: ObjectKey) -> ObjectLine {
+        // A reader would end its stream at a key that no API server permits.
+        if !is_valid_key(&key) {
+            return ObjectLine { kind, key, line: None };
+        }
+        let line = if let Some(object) = control.index().reduced_object(cluster, kind, &key) {
+            Some(StreamLine::put(kind, key.clone(), Some(object)))
+        } else {
+            // An entry without a valid version also gets a line, so that readers keep their last valid one.
+            let entry = self.unindexed.get(&(kind, key.clone()));
+            entry.map(|valid_version| StreamLine::put(kind, key.clone(), valid_version.clone()))
+        };
+        ObjectLine { kind, key, line: line.as_ref().map(StreamLine::encode) }
     }
 }
 
-/// Reports whether readers get the resourceVersion of a kind. Ballots are never listed, so they cannot be outdated.
-fn has_version(kind: ObjectKind, progress: &SourceProgress) -> bool {
-    !kind.is_vote() && progress.state(kind).is_complete()
-}
-
-fn cluster_facts(control: &Control, own: ClusterId, status: &SourceStatus) -> ClusterFacts {
-    let cluster = control.config().cluster(own);
+/// Collects the content of a stream's first line: name, UID and location of `cluster`, and the number of its Services that
+/// still count as ready after a mass loss of readiness.
+fn cluster_facts(control: &Control, cluster: ClusterId, status: &SourceStatus) -> ClusterFacts {
+    let config = control.config().cluster(cluster);
     ClusterFacts {
-        name: cluster.name.clone(),
+        name: config.name.clone(),
         uid: status.cluster_uid(),
-        region: cluster.region.as_ref().map(|region| region.0.to_string()),
-        availability_zones: cluster.availability_zones.iter().map(|zone| zone.0.to_string()).collect(),
-        held_readiness: control.index().held_readiness(own),
+        region: config.region.as_ref().map(|region| region.0.to_string()),
+        availability_zones: config.availability_zones.iter().map(|zone| zone.0.to_string()).collect(),
+        held_readiness: control.index().held_readiness(cluster),
     }
 }

@@ -10,19 +10,22 @@ use tokio::time::{Instant, sleep_until};
 use crate::source::peer::format::{HEARTBEAT_INTERVAL, MAX_KNOWN_BALLOTS, StreamLine, pack};
 use crate::source::status::SourceStatus;
 
-/// Source of the blocks for one reader.
+/// Source of the compressed blocks that make up the stream of one reader.
 pub struct Subscription {
-    lists: Box<dyn Iterator<Item = Bytes> + Send>,
+    /// Unsent blocks with all objects that the cluster had when the stream started.
+    initial_lists: Box<dyn Iterator<Item = Bytes> + Send>,
+    /// Blocks with the changes since then.
     changes: Receiver<Bytes>,
     ballots: Receiver<Arc<WrittenBallot>>,
-    /// Ballots that the reader remembers, the oldest first.
+    /// Last ballot that was sent for each instance, the oldest first. The reader remembers the same ones.
     known_ballots: VecDeque<Arc<WrittenBallot>>,
-    /// Time of the next heartbeat; `None` before the first block, which must name the cluster.
+    /// Time of the next heartbeat; `None` before the first block.
     next_heartbeat: Option<Instant>,
+    /// Status of the source that reads the own cluster. Heartbeats report its last contact with the API server.
     status: Arc<SourceStatus>,
 }
 
-/// Name and annotations of a Lease that was just written.
+/// Ballot that an instance has just written to its Lease: the name of the Lease, and its annotations.
 pub(super) struct WrittenBallot {
     pub instance: String,
     pub annotations: BTreeMap<String, String>,
@@ -38,6 +41,7 @@ pub enum StreamEnd {
 }
 
 impl From<RecvError> for StreamEnd {
+    /// Explains why a queue of changes or ballots has failed: its sender was dropped, or it has overwritten unread entries.
     fn from(error: RecvError) -> StreamEnd {
         match error {
             RecvError::Closed => StreamEnd::Unavailable,
@@ -47,45 +51,61 @@ impl From<RecvError> for StreamEnd {
 }
 
 impl Subscription {
+    /// Creates a stream that sends `initial_lines`, and then the blocks from `changes`. Ballots and heartbeats are inserted.
     pub(super) fn new(
-        lists: Vec<Bytes>,
+        initial_lines: Vec<Bytes>,
         changes: Receiver<Bytes>,
         ballots: Receiver<Arc<WrittenBallot>>,
         status: Arc<SourceStatus>,
     ) -> Subscription {
-        let lists = Box::new(pack(lists));
-        Subscription { lists, changes, ballots, known_ballots: VecDeque::new(), next_heartbeat: None, status }
+        let initial_lists = Box::new(pack(initial_lines));
+        Subscription { initial_lists, changes, ballots, known_ballots: VecDeque::new(), next_heartbeat: None, status }
     }
 
-    /// Waits for the next block. Cancel safe.
+    /// Waits for the next block to send to the reader. No block is lost if the call is cancelled.
+    ///
+    /// If several are ready, the order is: ballots, the initial lists, a heartbeat, changes.
     pub async fn next_block(&mut self) -> Result<Bytes, StreamEnd> {
-        let may_continue_lists = self.next_heartbeat.is_none() || self.ballots.is_empty();
+        // Ballots expire within seconds, so they overtake other data. Only the first block precedes them, because it names
+        // the cluster.
+        let is_first_block = self.next_heartbeat.is_none();
+        let ballot_goes_first = !is_first_block && !self.ballots.is_empty();
+        // The first heartbeat is due as soon as the initial lists are sent.
         let next_heartbeat = *self.next_heartbeat.get_or_insert_with(Instant::now);
-        if let Some(block) = may_continue_lists.then(|| self.lists.next()).flatten() {
+        if !ballot_goes_first && let Some(block) = self.initial_lists.next() {
             return Ok(block);
         }
+
         let line = tokio::select! {
             biased;
-            ballot = self.ballots.recv() => self.ballot_line(ballot?),
-            () = sleep_until(next_heartbeat), if may_continue_lists => {
+            ballot = self.ballots.recv() => self.remember_and_diff_ballot(ballot?),
+            () = sleep_until(next_heartbeat), if !ballot_goes_first => {
                 self.next_heartbeat = Some(Instant::now() + HEARTBEAT_INTERVAL);
-                let age = self.status.now() - self.status.last_contact().unwrap_or_default();
-                StreamLine::Heartbeat { contact_age_ms: age.as_millis() as u64 }
+                let contact_age = self.status.now() - self.status.last_contact().unwrap_or_default();
+                StreamLine::Heartbeat { contact_age_ms: contact_age.as_millis() as u64 }
             }
-            block = self.changes.recv(), if may_continue_lists => return Ok(block?),
+            block = self.changes.recv(), if !ballot_goes_first => return Ok(block?),
         };
         Ok(pack(vec![line.encode()]).next().expect("one line makes one block"))
     }
 
-    fn ballot_line(&mut self, ballot: Arc<WrittenBallot>) -> StreamLine {
-        let known = &mut self.known_ballots;
-        let last = known.iter().position(|last| last.instance == ballot.instance).and_then(|at| known.remove(at));
-        known.push_back(ballot.clone());
-        if known.len() > MAX_KNOWN_BALLOTS {
-            known.pop_front();
+    /// Remembers `ballot` as the last one of its instance, and returns its line for the reader.
+    ///
+    /// The line has only the annotations that differ from the instance's previous ballot in this stream. It has all of them
+    /// if there was none, or if that ballot has been forgotten.
+    fn remember_and_diff_ballot(&mut self, ballot: Arc<WrittenBallot>) -> StreamLine {
+        let position = self.known_ballots.iter().position(|known| known.instance == ballot.instance);
+        let previous = position.and_then(|position| self.known_ballots.remove(position));
+        self.known_ballots.push_back(ballot.clone());
+        // The reader forgets ballots by the same rule.
+        if self.known_ballots.len() > MAX_KNOWN_BALLOTS {
+            self.known_ballots.pop_front();
         }
+
         let mut changes = ballot.annotations.clone();
-        changes.retain(|key, value| last.as_ref().and_then(|last| last.annotations.get(key)) != Some(value));
+        if let Some(previous) = previous {
+            changes.retain(|key, value| previous.annotations.get(key) != Some(value));
+        }
         StreamLine::Ballot { instance: ballot.instance.clone(), changes }
     }
 }
