@@ -83,27 +83,33 @@ impl KubeContext {
     }
 
     /// Detects a likely mix-up: returns the cluster that this context seems to be named after, such as oregon for
-    /// `kind-oregon`. Returns `None` if the context also matches `own`, the name of the cluster that uses it.
-    pub fn other_namesake<'c>(&self, own: &Label, clusters: &'c [ClusterConfig]) -> Option<&'c Label> {
-        let namesakes = [&self.name, &self.cluster].map(|text| {
-            let names = clusters.iter().map(|cluster| &cluster.name);
-            names.filter(|name| ends_with_name(text, name.as_str())).max_by_key(|name| name.as_str().len())
-        });
-        if namesakes.contains(&Some(own)) { None } else { namesakes.into_iter().flatten().next() }
+    /// `kind-oregon`. Returns `None` if the context also matches `name`, which is that of the cluster that uses it.
+    pub fn other_namesake<'c>(&self, name: &Label, clusters: &'c [ClusterConfig]) -> Option<&'c Label> {
+        let namesakes = [namesake(&self.name, clusters), namesake(&self.cluster, clusters)];
+        if namesakes.contains(&Some(name)) { None } else { namesakes.into_iter().flatten().next() }
     }
 }
 
 /// Returns the entry of the kubeconfig's list `clusters` that `source` selects: address, proxy and certificate authority of
 /// the API server. The result refers to no file, and contains no credentials of a user.
 pub fn server_entry(source: &ClusterSource) -> Option<Value> {
-    let (ClusterSource::Kubeconfig { file, .. }, context) = (source, KubeContext::read(source)?) else { return None };
+    let ClusterSource::Kubeconfig { file, .. } = source else { return None };
+    let context = KubeContext::read(source)?;
     let clusters = read_kubeconfig(file.as_deref()).ok()?.clusters;
     let mut server = clusters.into_iter().find(|named| named.name == context.cluster)?.cluster?;
-    if let Some(file) = server.certificate_authority.take().filter(|_| server.certificate_authority_data.is_none()) {
+    if let Some(file) = server.certificate_authority.take()
+        && server.certificate_authority_data.is_none()
+    {
         server.certificate_authority_data = Some(BASE64_STANDARD.encode(fs::read(file).ok()?));
     }
     server.extensions = None;
     serde_json::to_value(server).ok()
+}
+
+/// Returns the cluster with the longest name at the end of `text`.
+fn namesake<'c>(text: &str, clusters: &'c [ClusterConfig]) -> Option<&'c Label> {
+    let names = clusters.iter().map(|cluster| &cluster.name);
+    names.filter(|name| ends_with_name(text, name.as_str())).max_by_key(|name| name.as_str().len())
 }
 
 /// Reports whether `text` is `name`, with or without a prefix such as `kind-` or `admin@`.
@@ -120,8 +126,11 @@ pub fn digest_kubeconfigs<'s>(sources: impl IntoIterator<Item = &'s ClusterSourc
     for source in sources {
         let ClusterSource::Kubeconfig { file, context } = source else { continue };
         let kubeconfig = files.entry(file.as_deref()).or_insert_with(|| read_kubeconfig(file.as_deref()).ok());
-        let digest = kubeconfig.as_ref().and_then(|kubeconfig| digest_context(kubeconfig, context.as_deref()));
-        digests.extend(digest.map(|digest| (source.clone(), digest)));
+        if let Some(kubeconfig) = kubeconfig
+            && let Some(digest) = digest_context(kubeconfig, context.as_deref())
+        {
+            digests.insert(source.clone(), digest);
+        }
     }
     digests
 }

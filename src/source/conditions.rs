@@ -28,9 +28,9 @@ impl Conditions {
     /// Records why `subject`, such as a kind of object, cannot be read. `None` clears the error.
     pub fn set_error(&mut self, subject: &'static str, message: Option<String>) {
         match message {
-            Some(message) => drop(self.errors.insert(subject, message)),
-            None => drop(self.errors.remove(subject)),
-        }
+            Some(message) => self.errors.insert(subject, message),
+            None => self.errors.remove(subject),
+        };
     }
 
     /// Replaces the read errors with those of `other`. The problems of single objects are unchanged.
@@ -43,9 +43,8 @@ impl Conditions {
         match converted {
             Converted::Object { object, omitted } => {
                 // An ignored address sends clients elsewhere, so other problems must not hide it.
-                let is_address = |problem: &Reason| problem.path().is_some_and(|path| path.ends_with("/address]"));
                 let problems = omitted.iter().filter(|problem| !problem.category().is_harmless());
-                if let Some(problem) = problems.min_by_key(|problem| !is_address(problem)) {
+                if let Some(problem) = problems.min_by_key(|problem| !concerns_address(problem)) {
                     self.add_invalid(kind, object.key(), Reason::PartlyIgnored(problem.clone().into()));
                 }
             }
@@ -110,8 +109,12 @@ impl Conditions {
 
     /// Replaces the read errors, and the recorded problems of the objects `old`, with those in `new`.
     pub fn replace_objects<'a>(&mut self, old: impl Iterator<Item = (ObjectKind, &'a ObjectKey)>, new: Conditions) {
-        old.for_each(|(kind, key)| self.remove(kind, key));
-        new.invalid().for_each(|(kind, key, reason)| self.add_invalid(kind, key.clone(), reason.clone()));
+        for (kind, key) in old {
+            self.remove(kind, key);
+        }
+        for (kind, key, reason) in new.invalid() {
+            self.add_invalid(kind, key.clone(), reason.clone());
+        }
         let room = MAX_UNEXPORTED - self.unexported.len();
         self.unexported.extend(new.unexported.into_iter().take(room));
         self.errors = new.errors;
@@ -124,13 +127,14 @@ impl Conditions {
 
     /// Returns the current read errors, merging those with the same message. An outage usually affects all kinds alike.
     pub fn read_failures(&self) -> Vec<Reason> {
-        let mut kinds: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        self.errors().for_each(|(kind, message)| kinds.entry(message).or_default().push(kind));
-        let reason = |(message, kinds): (&str, Vec<&str>)| Reason::ReadFailed {
-            kinds: kinds.join(", "),
-            message: message.into(),
-        };
-        kinds.into_iter().map(reason).collect()
+        let mut kinds_by_message: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (kind, message) in self.errors() {
+            kinds_by_message.entry(message).or_default().push(kind);
+        }
+        kinds_by_message
+            .into_iter()
+            .map(|(message, kinds)| Reason::ReadFailed { kinds: kinds.join(", "), message: message.into() })
+            .collect()
     }
 
     /// Returns the invalid objects, and the objects of which a part is ignored.
@@ -159,6 +163,11 @@ impl Conditions {
         let ignored = invalid.filter(|(_, reason)| matches!(reason, Reason::Invalid(_)));
         self.unexported.keys().chain(ignored.map(|(key, _)| key))
     }
+}
+
+/// Reports whether `problem` is one of the annotation `signpost.dev/address`.
+fn concerns_address(problem: &Reason) -> bool {
+    problem.path().is_some_and(|path| path.ends_with("/address]"))
 }
 
 /// Returns the key under which an object's problem is stored. Objects with health votes are stored without their namespace,

@@ -47,54 +47,67 @@ pub fn start(data: &DirectiveData) -> Option<&str> {
 
 /// Parses the ConfigMap's `data`. A single invalid key makes the whole directive invalid.
 pub fn read(data: &DirectiveData) -> Result<Directive, Reason> {
-    let field = |key: &str, fault: Fault| fault.at(format!("data.{key}"), data.get(key).map_or("", String::as_str));
     if let Some(key) = data.keys().find(|key| !KEYS.contains(&key.as_str())) {
         let text = format!("is the value of an unknown key (known: {})", KEYS.join(", "));
-        return Err(field(key, Fault::new(Category::Directive, text)));
+        return Err(invalid(data, key, Fault::new(Category::Directive, text)));
     }
-    let text = |key: &str| data.get(key).map(String::as_str);
-    let time = |key: &str| match text(key) {
-        None => Ok(None),
-        Some(text) => {
-            let time = text.parse().ok().filter(|time| *time >= Timestamp::UNIX_EPOCH);
-            time.map(Some).ok_or_else(|| field(key, Fault::NOT_A_TIME))
-        }
-    };
-    let scheduled = time("from")?;
-    let started = time("started")?;
-    let until = time("until")?;
+
+    let scheduled = read_time(data, "from")?;
+    let started = read_time(data, "started")?;
+    let until = read_time(data, "until")?;
     let from = scheduled.or(started);
     let has_started = scheduled.is_none() && started.is_some();
     if let (Some(from), Some(until)) = (from, until)
         && until <= from
     {
-        return Err(field("until", Fault::UNTIL_NOT_AFTER_FROM));
+        return Err(invalid(data, "until", Fault::UNTIL_NOT_AFTER_FROM));
     }
-    let duration = match text("over") {
-        None => None,
-        Some(text) => {
-            let duration = parse_duration(text)
-                .filter(|duration| (Duration::from_secs(1)..=MAX_DRAIN_DURATION).contains(duration));
-            Some(duration.ok_or_else(|| field("over", Fault::INVALID_DRAIN_DURATION))?)
-        }
-    };
-    let action = match (text("action"), duration) {
+
+    let duration = read_duration(data)?;
+    let action = match (data.get("action").map(String::as_str), duration) {
         (Some("drain"), duration) => DirectiveAction::Drain { duration: duration.unwrap_or_default() },
         (Some("undrain"), Some(duration)) => DirectiveAction::Undrain { duration },
-        (Some("undrain"), None) => return Err(field("action", Fault::MISSING_OVER)),
+        (Some("undrain"), None) => return Err(invalid(data, "action", Fault::MISSING_OVER)),
         (Some("force-up"), None) => DirectiveAction::ForceUp,
-        (Some("force-up"), Some(_)) => {
-            return Err(field("over", Fault::DURATION_WITHOUT_DRAIN));
-        }
-        _ => return Err(field("action", Fault::NOT_AN_ACTION)),
+        (Some("force-up"), Some(_)) => return Err(invalid(data, "over", Fault::DURATION_WITHOUT_DRAIN)),
+        _ => return Err(invalid(data, "action", Fault::NOT_AN_ACTION)),
     };
     if duration.is_some() && from.is_none() {
-        return Err(field("over", Fault::MISSING_FROM));
+        return Err(invalid(data, "over", Fault::MISSING_FROM));
     }
-    let service = match text("service") {
+
+    let service = match data.get("service") {
         None => None,
-        Some(text) => Some(text.parse().map_err(|_| field("service", Fault::NOT_A_SERVICE))?),
+        Some(text) => Some(text.parse().map_err(|_| invalid(data, "service", Fault::NOT_A_SERVICE))?),
     };
-    let [reason, author] = ["reason", "author"].map(|key| text(key).unwrap_or_default().into());
+    let reason = text_or_empty(data, "reason").into();
+    let author = text_or_empty(data, "author").into();
     Ok(Directive { service, action, from, has_started, until, reason, author })
+}
+
+/// Parses the time under `key`, if there is one.
+fn read_time(data: &DirectiveData, key: &str) -> Result<Option<Timestamp>, Reason> {
+    let Some(text) = data.get(key) else { return Ok(None) };
+    match text.parse::<Timestamp>() {
+        Ok(time) if time >= Timestamp::UNIX_EPOCH => Ok(Some(time)),
+        Ok(_) | Err(_) => Err(invalid(data, key, Fault::NOT_A_TIME)),
+    }
+}
+
+/// Parses the duration of a gradual drain, if there is one.
+fn read_duration(data: &DirectiveData) -> Result<Option<Duration>, Reason> {
+    let Some(text) = data.get("over") else { return Ok(None) };
+    match parse_duration(text) {
+        Some(duration) if (Duration::from_secs(1)..=MAX_DRAIN_DURATION).contains(&duration) => Ok(Some(duration)),
+        Some(_) | None => Err(invalid(data, "over", Fault::INVALID_DRAIN_DURATION)),
+    }
+}
+
+fn text_or_empty<'a>(data: &'a DirectiveData, key: &str) -> &'a str {
+    data.get(key).map_or("", String::as_str)
+}
+
+/// Returns the problem that the value of `key` has this `fault`.
+fn invalid(data: &DirectiveData, key: &str, fault: Fault) -> Reason {
+    fault.at(format!("data.{key}"), text_or_empty(data, key))
 }

@@ -101,12 +101,8 @@ pub fn read_once(cluster: &ClusterConfig, limits: &Limits) -> Option<SourceConte
         ClusterSource::Manifests { directory } => {
             let DirectoryContents { objects, conditions, problems, more_problems, .. } =
                 manifests::read(directory, cluster, limits);
-            let describe = |located: LocatedProblem| SourceProblem {
-                message: located.to_string(),
-                is_harmless: located.problem.category().is_harmless(),
-            };
             let origin = directory.display().to_string();
-            let problems = problems.into_iter().map(describe).collect();
+            let problems = problems.into_iter().map(SourceProblem::from).collect();
             Some(SourceContents { origin, objects, conditions, problems, more_problems })
         }
         ClusterSource::Addresses { .. } | ClusterSource::Reader => Some(SourceContents::default()),
@@ -143,4 +139,10 @@ pub struct SourceProblem {
     pub message: String,
     /// True if the problem only deserves a warning.
     pub is_harmless: bool,
+}
+
+impl From<LocatedProblem> for SourceProblem {
+    fn from(located: LocatedProblem) -> SourceProblem {
+        SourceProblem { message: located.to_string(), is_harmless: located.problem.category().is_harmless() }
+    }
 }

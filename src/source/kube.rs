@@ -45,10 +45,12 @@ async fn follow(api: ApiClient, feed: Feed, identities: Arc<Identities>) {
     let cluster = &ClusterContext::new(api, feed, identities, restored.cluster_uid);
     let connection = &cluster.connection;
     let config = &cluster.feed.config;
+
     let stores: Vec<_> = config.kinds().into_iter().map(|kind| KindStore::new(cluster, kind)).collect();
     let mut reflectors = Vec::new();
     for store in &stores {
         let kind = store.kind;
+        // `None` stands for the whole cluster.
         let namespaces = match kind.namespaces(config) {
             list if (1..=MAX_SCOPES).contains(&list.len()) => list.into_iter().map(Some).collect(),
             _ => vec![None],
@@ -61,10 +63,13 @@ async fn follow(api: ApiClient, feed: Feed, identities: Arc<Identities>) {
         let page_size = page_size(connection.api.timing(), kind);
         reflectors.push(Reflector::new(connection, store, collection(kind), api_versions, scopes, page_size).run());
     }
+
     let forward_requests = async {
         loop {
             cluster.feed.relist.notified().await;
-            stores.iter().for_each(KindStore::expect_list);
+            for store in &stores {
+                store.expect_list();
+            }
             connection.request_lists();
         }
     };

@@ -67,11 +67,7 @@ impl DirectoryContents {
 /// Sets the read error to the first problem that concerns a file rather than one object's fields, such as a syntax error
 /// or a duplicate.
 fn set_file_error(conditions: &mut Conditions, problems: &[LocatedProblem], more_problems: u64) {
-    let is_of_file = |problem: &&LocatedProblem| match problem.problem {
-        Reason::Duplicate { .. } | Reason::Limit { .. } => true,
-        _ => problem.object.is_none() && !problem.problem.category().is_harmless(),
-    };
-    let mut problems = problems.iter().filter(is_of_file);
+    let mut problems = problems.iter().filter(|problem| problem.concerns_file());
     let message = problems.next().map(|first| match problems.count() as u64 + more_problems {
         0 => first.to_string(),
         more => format!("{first} (and {more} more)"),
@@ -107,10 +103,7 @@ fn read_attempt(directory: &Path, cluster: &ClusterConfig, limits: &Limits) -> D
     let mut reader = DirectoryReader::new(directory, cluster, limits);
     match list_files(directory) {
         Ok(listing) => reader.read_files(&listing),
-        Err(error) => {
-            let problem = Reason::unreadable(&error);
-            reader.report(LocatedProblem { file: directory.into(), document: None, object: None, problem, line: None });
-        }
+        Err(error) => reader.report(LocatedProblem::of_path(directory.into(), Reason::unreadable(&error))),
     }
     let mut contents = reader.contents;
     set_file_error(&mut contents.conditions, &contents.problems, contents.more_problems);
@@ -139,22 +132,24 @@ struct DocumentLocation {
 
 impl<'a> DirectoryReader<'a> {
     fn new(directory: &'a Path, cluster: &'a ClusterConfig, limits: &'a Limits) -> DirectoryReader<'a> {
-        let contents = DirectoryContents { consistent: true, ..DirectoryContents::default() };
-        let (file, counts, seen) = Default::default();
-        DirectoryReader { directory, cluster, limits, contents, file, counts, seen }
+        DirectoryReader {
+            directory,
+            cluster,
+            limits,
+            contents: DirectoryContents { consistent: true, ..DirectoryContents::default() },
+            file: FileObjects::default(),
+            counts: [0; ObjectKind::ALL.len()],
+            seen: HashMap::new(),
+        }
     }
 
     fn read_files(&mut self, listing: &Listing) {
-        listing.names.iter().for_each(|name| self.read_file(name));
+        for name in &listing.names {
+            self.read_file(name);
+        }
         if listing.too_many {
             let problem = Reason::Limit { limit: files::MAX_FILES as u64, unit: "manifest files" };
-            self.report(LocatedProblem {
-                file: self.directory.into(),
-                document: None,
-                object: None,
-                problem,
-                line: None,
-            });
+            self.report(LocatedProblem::of_path(self.directory.into(), problem));
         }
         self.contents.listed = true;
         self.contents.has_too_many_files = listing.too_many;
@@ -186,8 +181,7 @@ impl<'a> DirectoryReader<'a> {
             Ok(text) => text,
             Err(problem) => {
                 self.file.incomplete = true;
-                let file = self.directory.join(name);
-                return self.report(LocatedProblem { file, document: None, object: None, problem, line: None });
+                return self.report(LocatedProblem::of_path(self.directory.join(name), problem));
             }
         };
         let syntax = syntax_of(name).expect("the listing contains only manifests");
@@ -209,15 +203,17 @@ impl<'a> DirectoryReader<'a> {
                 document_reader.report(None, problem, line);
             }
         }
-        let mut problems = document_reader.problems;
+
+        // Each problem gets the line of its field if that can be found, or else the first line of the document.
+        let problems = document_reader.problems;
         let paths: Vec<String> =
             problems.iter().filter_map(|problem| Some(problem.problem.path()?.to_owned())).collect();
         let lines = if paths.is_empty() { BTreeMap::new() } else { document.lines(&paths) };
-        for problem in &mut problems {
-            let of_field = || lines.get(problem.problem.path()?).copied();
-            problem.line = problem.line.or_else(of_field).or(Some(document.line));
+        for mut problem in problems {
+            let field_line = problem.problem.path().and_then(|path| lines.get(path).copied());
+            problem.line = problem.line.or(field_line).or(Some(document.line));
+            self.report(problem);
         }
-        problems.into_iter().for_each(|problem| self.report(problem));
     }
 
     /// Stores a problem, or counts it if there are too many.
@@ -231,6 +227,19 @@ impl<'a> DirectoryReader<'a> {
 }
 
 impl LocatedProblem {
+    /// Returns a problem of a whole file, or of the directory.
+    fn of_path(file: PathBuf, problem: Reason) -> LocatedProblem {
+        LocatedProblem { file, document: None, object: None, problem, line: None }
+    }
+
+    /// Reports whether the problem concerns a file rather than the fields of one object.
+    fn concerns_file(&self) -> bool {
+        match self.problem {
+            Reason::Duplicate { .. } | Reason::Limit { .. } => true,
+            _ => self.object.is_none() && !self.problem.category().is_harmless(),
+        }
+    }
+
     /// Returns `FILE:LINE`, or the file alone if the line is unknown.
     fn location(&self) -> String {
         let file = self.file.display();

@@ -52,6 +52,7 @@ pub async fn run(client: PeerClient, feed: Feed) {
     feed.stop.run_until_cancelled(follow(&client, &feed)).await;
 }
 
+/// Reads one stream after the other, with a growing pause after failures. It never returns.
 async fn follow(client: &PeerClient, feed: &Feed) {
     let cluster = &feed.config.name;
     let address = &client.link.address;
@@ -60,22 +61,26 @@ async fn follow(client: &PeerClient, feed: &Feed) {
     status.take_restored_sync_point();
     status.start_source();
     status.conditions().set_error(LINK, Some(format!("{address}: not connected yet")));
+
     let mut decoder = StreamDecoder::new(feed);
     let mut pause = MIN_PAUSE;
-    let mut logged = BTreeSet::new();
+    let mut logged_reasons = BTreeSet::new();
     loop {
         let start = Instant::now();
         let Err(error) = read_stream(client, feed, &mut decoder).await else {
             status.count_relist();
             continue;
         };
+        // After a stream that has worked for a while, a failure counts as the first one.
         if decoder.is_listed() && start.elapsed() > MAX_PAUSE {
-            (pause, logged) = (MIN_PAUSE, BTreeSet::new());
+            pause = MIN_PAUSE;
+            logged_reasons.clear();
         }
         status.count_error(error.reason);
         status.conditions().set_error(LINK, Some(format!("{address}: {error}")));
         // Each restart of a replica ends a stream. If no other replica answers, the next error is logged.
-        if error.reason != ErrorReason::Gone && logged.insert(error.reason) {
+        let is_new = logged_reasons.insert(error.reason);
+        if is_new && error.reason != ErrorReason::Gone {
             warn!(%cluster, %address, reason = error.reason.label(), error = error.text, "cannot read the peer, retrying");
         }
         sleep(pause).await;

@@ -102,12 +102,20 @@ fn to_key(ObjectName { name, namespace }: ObjectName) -> Option<ObjectKey> {
 
 fn remove_null_fields(value: &mut Value) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(remove_null_fields),
+        Value::Array(items) => {
+            for item in items {
+                remove_null_fields(item);
+            }
+        }
         Value::Object(fields) => {
             fields.retain(|_, value| !value.is_null());
             // A `null` in the data of a ConfigMap stays an error. Without its `service`, a directive would drain the
             // whole cluster.
-            fields.iter_mut().filter(|(name, _)| *name != "data").for_each(|(_, value)| remove_null_fields(value));
+            for (name, value) in fields {
+                if name != "data" {
+                    remove_null_fields(value);
+                }
+            }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
@@ -201,6 +209,18 @@ struct RawTime {
     seconds: Option<i64>,
 }
 
+impl RawTime {
+    /// Returns the time in UTC as the digits `yyyymmddhhmmss`; `None` if it is invalid.
+    fn digits(&self) -> Option<u64> {
+        let time = Offset::UTC.to_datetime(Timestamp::from_second(self.seconds?).ok()?);
+        let mut digits = i64::from(time.year());
+        for part in [time.month(), time.day(), time.hour(), time.minute(), time.second()] {
+            digits = digits * 100 + i64::from(part);
+        }
+        digits.try_into().ok()
+    }
+}
+
 impl From<String> for RawTime {
     fn from(text: String) -> RawTime {
         RawTime { seconds: text.parse().ok().map(Timestamp::as_second) }
@@ -233,16 +253,7 @@ impl RawMeta {
 
     /// Returns the creation time as the digits `yyyymmddhhmmss`, or [`ServiceExport::UNKNOWN_CREATION`].
     pub fn created_at(&self) -> u64 {
-        let digits = self.creation_timestamp.as_ref().and_then(|time| {
-            let time = Offset::UTC.to_datetime(Timestamp::from_second(time.seconds?).ok()?);
-            let parts = [time.month(), time.day(), time.hour(), time.minute(), time.second()];
-            parts
-                .into_iter()
-                .fold(i64::from(time.year()), |digits, part| digits * 100 + i64::from(part))
-                .try_into()
-                .ok()
-        });
-        digits.unwrap_or(ServiceExport::UNKNOWN_CREATION)
+        self.creation_timestamp.as_ref().and_then(RawTime::digits).unwrap_or(ServiceExport::UNKNOWN_CREATION)
     }
 
     /// Returns Signpost's annotation with this name after `signpost.dev/`.
@@ -252,9 +263,8 @@ impl RawMeta {
 
     /// Returns the `signpost.dev/` annotations that configure answers, which is all except `export` and those of the federation.
     pub fn settings(&self) -> impl Iterator<Item = Annotation<'_>> {
-        let is_setting = |name| name != "export" && !FEDERATION_ANNOTATIONS.contains(&name);
         self.annotations_below(ANNOTATION_PREFIX)
-            .filter(move |annotation| is_setting(annotation.name))
+            .filter(|annotation| annotation.name != "export" && !FEDERATION_ANNOTATIONS.contains(&annotation.name))
             .take(MAX_ANNOTATIONS)
     }
 
@@ -313,15 +323,18 @@ impl<'de, V: From<String>> Visitor<'de> for TextMap<V> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut texts = BTreeMap::new();
         while let Some(key) = map.next_key::<String>()? {
-            let text = match (self.is_checked)(&key) {
-                true => map.next_value()?,
-                false => match map.next_value()? {
+            let text: Option<String> = if (self.is_checked)(&key) {
+                map.next_value()?
+            } else {
+                match map.next_value()? {
                     Value::Null => None,
                     Value::String(text) => Some(text),
                     other => Some(other.to_string()),
-                },
+                }
             };
-            texts.extend(text.map(|text| (key, text.into())));
+            if let Some(text) = text {
+                texts.insert(key, text.into());
+            }
         }
         Ok(texts)
     }

@@ -120,6 +120,7 @@ impl<'a> SecretStore<'a> {
         Ok((name, result))
     }
 
+    /// Records the `result` of parsing the Secret `name`, and logs a new problem. An invalid Secret keeps its last registration.
     fn insert(&self, known: &mut KnownSecrets, name: String, result: SecretResult) {
         if !known.by_name.contains_key(&name) && known.by_name.len() >= MAX_SECRETS {
             return;
@@ -165,8 +166,10 @@ impl ReflectorStore for SecretStore<'_> {
     type List = SecretList;
 
     fn collect(&self, list: &mut SecretList, secret: &EncodedObject) -> Result<(), String> {
+        // One Secret more than the limit lets `complete` notice that there are too many.
         if list.len() <= MAX_SECRETS {
-            list.extend([self.read(secret).map_err(|error| error.to_string())?]);
+            let (name, result) = self.read(secret).map_err(|error| error.to_string())?;
+            list.insert(name, result);
         }
         Ok(())
     }
@@ -207,9 +210,11 @@ impl ReflectorStore for SecretStore<'_> {
         let name = name_of(secret)?;
         let known = &mut *self.known();
         if known.by_name.contains_key(&name) {
-            match known.losses.allow_deletion(&name, known.by_name.len(), Moment(self.started.elapsed())) {
-                true => drop(known.by_name.remove(&name)),
-                false => self.report_held_deletions(known),
+            let is_allowed = known.losses.allow_deletion(&name, known.by_name.len(), Moment(self.started.elapsed()));
+            if is_allowed {
+                known.by_name.remove(&name);
+            } else {
+                self.report_held_deletions(known);
             }
         }
         self.publish(known);

@@ -88,10 +88,16 @@ impl SourceStatus {
     pub async fn follow_expiries(&self, api: &ApiClient) {
         loop {
             let expiries = api.expiries().await;
-            let new = expiries.iter().filter(|expiry| !self.expiries().contains(expiry));
-            new.for_each(|expiry| expiry.warn_if_near(api.name()));
-            let ends_today = |expiry: &Expiry| expiry.at.duration_since(jiff::Timestamp::now()).as_hours() < 24;
-            let is_urgent = expiries.iter().any(|expiry| expiry.is_near || ends_today(expiry));
+            for expiry in &expiries {
+                let is_new = !self.expiries().contains(expiry);
+                if is_new {
+                    expiry.warn_if_near(api.name());
+                }
+            }
+            // A credential that ends soon is checked often, so that its replacement shows quickly.
+            let now = jiff::Timestamp::now();
+            let is_urgent =
+                expiries.iter().any(|expiry| expiry.is_near || expiry.at.duration_since(now).as_hours() < 24);
             *self.expiries() = expiries;
             tokio::time::sleep(Duration::from_secs(if is_urgent { 60 } else { 3_600 })).await;
         }
@@ -282,8 +288,12 @@ impl SourceStatus {
         }
         // Votes consist of two kinds.
         reasons.dedup();
-        reasons.extend((!not_installed.is_empty()).then(|| Reason::NoGatewayApi { kinds: not_installed.join(", ") }));
-        reasons.extend((!forbidden.is_empty()).then(|| Reason::RoutesForbidden { kinds: forbidden.join(", ") }));
+        if !not_installed.is_empty() {
+            reasons.push(Reason::NoGatewayApi { kinds: not_installed.join(", ") });
+        }
+        if !forbidden.is_empty() {
+            reasons.push(Reason::RoutesForbidden { kinds: forbidden.join(", ") });
+        }
         reasons
     }
 

@@ -13,5 +13,8 @@ pub(super) fn updates(
     conversion: &mut Conversion<'_>,
 ) -> Result<Object, Unconverted> {
     let is_known = conversion.cluster.acme.as_ref().is_some_and(|acme| acme.names.contains(&raw.metadata.name));
-    is_known.then(|| Object::AcmeUpdates(raw.metadata.key(), raw.data.clone())).ok_or(Unconverted::Ignored)
+    if !is_known {
+        return Err(Unconverted::Ignored);
+    }
+    Ok(Object::AcmeUpdates(raw.metadata.key(), raw.data.clone()))
 }

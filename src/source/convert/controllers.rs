@@ -81,9 +81,9 @@ pub(super) fn is_internal_name(name: &str) -> bool {
 
 /// Reports whether an Ingress is a canary of ingress-nginx that gets no share of the ordinary requests.
 pub(super) fn is_idle_canary(meta: &RawMeta) -> bool {
-    let value = |key| meta.foreign_annotation(key).map(|annotation| annotation.value);
-    value("nginx.ingress.kubernetes.io/canary").is_some_and(|canary| canary == "true")
-        && value("nginx.ingress.kubernetes.io/canary-weight").is_none_or(|weight| weight == "0")
+    let canary = meta.foreign_annotation("nginx.ingress.kubernetes.io/canary");
+    let weight = meta.foreign_annotation("nginx.ingress.kubernetes.io/canary-weight");
+    canary.is_some_and(|canary| canary.value == "true") && weight.is_none_or(|weight| weight.value == "0")
 }
 
 /// Returns the ports on which the controller of an Ingress listens. `has_tls` is true if the Ingress has `spec.tls`.
@@ -99,11 +99,15 @@ pub(super) fn ingress_ports(
         alb_annotation(meta, "alb.ingress.kubernetes.io/listen-ports", omitted).unwrap_or_default();
     let listed =
         listed.into_iter().flatten().map(|(protocol, port)| (port, if protocol == "HTTP" { http } else { tls }));
-    match listed.take(MAX_ALB_PORTS).collect::<Vec<_>>() {
-        listed if !listed.is_empty() => listed,
-        _ if meta.foreign_annotation(ALB_CERTIFICATE).is_some() => vec![(HTTPS_PORT, tls)],
-        _ if has_tls || has_any(&TLS, meta.annotations()) => vec![(HTTP_PORT, http), (HTTPS_PORT, tls)],
-        _ => vec![(HTTP_PORT, http)],
+    let listed = Vec::from_iter(listed.take(MAX_ALB_PORTS));
+    if !listed.is_empty() {
+        listed
+    } else if meta.foreign_annotation(ALB_CERTIFICATE).is_some() {
+        vec![(HTTPS_PORT, tls)]
+    } else if has_tls || has_any(&TLS, meta.annotations()) {
+        vec![(HTTP_PORT, http), (HTTPS_PORT, tls)]
+    } else {
+        vec![(HTTP_PORT, http)]
     }
 }
 
@@ -142,12 +146,17 @@ pub(super) struct AlbTarget {
 /// Returns the targets to which the action `name` forwards, or `None` if the Ingress has no such action.
 pub(super) fn alb_targets(meta: &RawMeta, name: &str, omitted: &mut Vec<Reason>) -> Option<Vec<AlbTarget>> {
     let action: AlbAction = alb_annotation(meta, &format!("alb.ingress.kubernetes.io/actions.{name}"), omitted)?;
+    // A target group that the action names directly is outside of Kubernetes.
     let outside = action.target_group_arn.or(action.target_group_name).map(|_| AlbTarget::default());
     Some(action.forward_config.target_groups.into_iter().chain(outside).collect())
 }
 
+/// Decodes the JSON in the annotation `key`. Invalid JSON is reported in `omitted`.
 fn alb_annotation<T: DeserializeOwned>(meta: &RawMeta, key: &str, omitted: &mut Vec<Reason>) -> Option<T> {
     let annotation = meta.foreign_annotation(key)?;
-    let report = |_| omit(omitted, Fault::INVALID_ALB_ANNOTATION.at(annotation.path(), &annotation.value));
-    serde_json::from_str(&annotation.value).map_err(report).ok()
+    let decoded = serde_json::from_str(&annotation.value).ok();
+    if decoded.is_none() {
+        omit(omitted, Fault::INVALID_ALB_ANNOTATION.at(annotation.path(), &annotation.value));
+    }
+    decoded
 }

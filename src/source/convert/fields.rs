@@ -77,16 +77,17 @@ pub(super) fn label_at(path: impl FnOnce() -> String, text: &str) -> Result<Labe
 
 /// Checks a DNS subdomain name like the API server: RFC 1123 without the limit for each label.
 pub(super) fn subdomain(path: &str, text: &str) -> Result<(), Reason> {
-    let part = |part: &str| {
-        let bytes = part.as_bytes();
-        let inner = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
-        !bytes.is_empty() && bytes[0] != b'-' && bytes[bytes.len() - 1] != b'-' && bytes.iter().all(inner)
-    };
-    if text.len() <= MAX_SUBDOMAIN_LENGTH && text.split('.').all(part) {
+    if text.len() <= MAX_SUBDOMAIN_LENGTH && text.split('.').all(is_subdomain_part) {
         Ok(())
     } else {
         Err(Fault::NOT_A_SUBDOMAIN.at(path, text))
     }
+}
+
+/// Reports whether `part` consists of lower-case letters, digits and inner hyphens.
+fn is_subdomain_part(part: &str) -> bool {
+    let has_valid_characters = part.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    has_valid_characters && !part.is_empty() && !part.starts_with('-') && !part.ends_with('-')
 }
 
 /// Parses an address. As in Kubernetes, an IPv4-mapped IPv6 address is the IPv4 address.
@@ -150,10 +151,12 @@ pub(super) fn first_entries<'a, T>(
     unit: &'static str,
     omitted: &mut Vec<Reason>,
 ) -> &'a [T] {
-    let Some((first, _)) = list.split_at_checked(limit).filter(|(_, rest)| !rest.is_empty()) else { return list };
+    if list.len() <= limit {
+        return list;
+    }
     let problem = Reason::long_list(path, limit, unit);
     if !omitted.contains(&problem) {
         omitted.push(problem);
     }
-    first
+    &list[..limit]
 }

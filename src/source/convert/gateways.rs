@@ -101,15 +101,15 @@ pub(super) fn gateway(raw: &RawGateway, conversion: &mut Conversion<'_>) -> Resu
     }
     let omitted = &mut conversion.omitted;
     let (namespace, name) = object_name(&raw.metadata)?;
+
+    let raw_listeners = first_entries("spec.listeners", &raw.spec.listeners, MAX_LISTENERS, "listeners", omitted);
     let mut listeners = Vec::new();
-    for (i, listener) in
-        first_entries("spec.listeners", &raw.spec.listeners, MAX_LISTENERS, "listeners", omitted).iter().enumerate()
-    {
+    for (i, raw_listener) in raw_listeners.iter().enumerate() {
         let path = format!("spec.listeners[{i}]");
-        listeners.extend(
-            build_listener(listener, &path, raw, &namespace, omitted).map_err(|problem| problem.within(&path))?,
-        );
+        let listener = build_listener(raw_listener, &path, raw, &namespace, omitted);
+        listeners.extend(listener.map_err(|problem| problem.within(&path))?);
     }
+
     let (parent, addresses, annotations) = match kind {
         GatewayKind::Gateway => {
             let annotations = route_annotations(&raw.metadata, AnnotatedKind::Gateway, omitted);
@@ -122,6 +122,7 @@ pub(super) fn gateway(raw: &RawGateway, conversion: &mut Conversion<'_>) -> Resu
             (Some(parent), GatewayAddresses::default(), annotations)
         }
     };
+
     const ALLOWED: &str = "spec.allowedListeners.namespaces";
     let allowed = raw.spec.allowed_listeners.namespaces.selector(&namespace, ALLOWED, omitted);
     let requested = first_entries("spec.addresses", &raw.spec.addresses, MAX_REQUESTED_ADDRESSES, ADDRESSES, omitted);
@@ -142,9 +143,9 @@ pub(super) fn gateway(raw: &RawGateway, conversion: &mut Conversion<'_>) -> Resu
 }
 
 /// Returns the Service that an entry of `spec.addresses` names, as `NAME` or `NAME.NAMESPACE.svc.CLUSTER-DOMAIN`.
-fn named_service(address: &GatewayAddress, own: &Label) -> Option<ServiceKey> {
+fn named_service(address: &GatewayAddress, gateway_namespace: &Label) -> Option<ServiceKey> {
     let (name, namespace) = match (address.kind.as_str(), &Vec::from_iter(address.value.split('.').take(3))[..]) {
-        ("Hostname", &[name]) => (name, own.as_str()),
+        ("Hostname", &[name]) => (name, gateway_namespace.as_str()),
         ("Hostname", &[name, namespace, "svc"]) => (name, namespace),
         _ => return None,
     };
@@ -157,9 +158,12 @@ fn named_service(address: &GatewayAddress, own: &Label) -> Option<ServiceKey> {
 /// create the Service elsewhere use a pair of labels that end with `gateway-name` and `gateway-namespace`.
 pub(super) fn labelled_gateway(meta: &RawMeta) -> Option<GatewayKey> {
     let mut names = meta.labels.iter().filter(|(key, _)| key.ends_with("gateway-name"));
+    // Appending `space` turns the key that ends with `gateway-name` into its partner.
     let pair = names.find_map(|(key, name)| Some((meta.labels.get(&format!("{key}space"))?, name)));
-    let (namespace, name) =
-        pair.or_else(|| Some((&meta.namespace, meta.labels.get("gateway.networking.k8s.io/gateway-name")?)))?;
+    let (namespace, name) = match pair {
+        Some(pair) => pair,
+        None => (&meta.namespace, meta.labels.get("gateway.networking.k8s.io/gateway-name")?),
+    };
     subdomain("", name).ok()?;
     Some(GatewayKey {
         kind: GatewayKind::Gateway,
@@ -192,6 +196,7 @@ fn build_listener(
             host => host,
         },
     };
+
     const ALLOWED: &str = "allowedRoutes.namespaces";
     let allowed = raw.allowed_routes.namespaces.selector(namespace, &format!("{path}.{ALLOWED}"), omitted);
     let route_namespaces =
@@ -216,34 +221,43 @@ fn route_kinds(protocol: ListenerProtocol, allowed: &[ObjectReference]) -> Vec<R
         ListenerProtocol::Http | ListenerProtocol::Https => &[RouteKind::Http, RouteKind::Grpc],
         ListenerProtocol::Tls => &[RouteKind::Tls],
     };
-    let is_listed = |kind: &RouteKind| {
-        allowed.iter().any(|allowed| {
-            allowed.group.as_deref().is_none_or(|group| group == GATEWAY_GROUP)
-                && allowed.kind.as_deref() == Some(kind.name())
-        })
-    };
-    kinds.iter().copied().filter(|kind| allowed.is_empty() || is_listed(kind)).collect()
+    let is_unrestricted = allowed.is_empty();
+    let kinds = kinds.iter().copied();
+    kinds.filter(|kind| is_unrestricted || allowed.iter().any(|entry| names_route_kind(entry, *kind))).collect()
+}
+
+/// Reports whether an entry of `allowedRoutes.kinds` names `kind`.
+fn names_route_kind(entry: &ObjectReference, kind: RouteKind) -> bool {
+    entry.group.as_deref().is_none_or(|group| group == GATEWAY_GROUP) && entry.kind.as_deref() == Some(kind.name())
 }
 
 /// Returns the usable addresses in a Gateway's status. Types that only their controller knows are skipped.
 fn status_addresses(raw: &RawGateway, omitted: &mut Vec<Reason>) -> GatewayAddresses {
     const PATH: &str = "status.addresses";
     let mut addresses = GatewayAddresses::default();
-    for (i, GatewayAddress { kind, value }) in
-        first_entries(PATH, &raw.status.addresses, MAX_INGRESS, ADDRESSES, omitted).iter().enumerate()
-    {
+    let entries = first_entries(PATH, &raw.status.addresses, MAX_INGRESS, ADDRESSES, omitted);
+    for (i, GatewayAddress { kind, value }) in entries.iter().enumerate() {
         let path = || format!("{PATH}[{i}].value");
-        let check = |is_added: bool, fault: Fault| is_added.then_some(()).ok_or_else(|| fault.at(path(), value));
-        let result = match kind.as_str() {
-            "" | "IPAddress" => address(path, value)
-                .and_then(|address| check(add_ip(&mut addresses, address), Fault::UNUSABLE_INGRESS_ADDRESS)),
-            "Hostname" => check(add_hostname(&mut addresses, value, PATH, omitted), Fault::INVALID_INGRESS_HOSTNAME),
-            _ => Ok(()),
-        };
-        if let Err(problem) = result {
-            omit(omitted, problem);
+        match kind.as_str() {
+            "" | "IPAddress" => match address(path, value) {
+                Ok(address) => {
+                    let is_usable = add_ip(&mut addresses, address);
+                    if !is_usable {
+                        omit(omitted, Fault::UNUSABLE_INGRESS_ADDRESS.at(path(), value));
+                    }
+                }
+                Err(problem) => omit(omitted, problem),
+            },
+            "Hostname" => {
+                let is_valid = add_hostname(&mut addresses, value, PATH, omitted);
+                if !is_valid {
+                    omit(omitted, Fault::INVALID_INGRESS_HOSTNAME.at(path(), value));
+                }
+            }
+            _ => {}
         }
     }
+
     let annotations = raw.spec.infrastructure.annotations.iter().map(|(key, value)| (key.as_str(), value.as_bytes()));
     if is_internal_class(&raw.spec.gateway_class_name) || requests_internal(annotations) {
         addresses.is_internal = Some(true);

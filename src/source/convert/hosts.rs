@@ -20,10 +20,15 @@ pub const MAX_HOSTS: usize = 256;
 /// Maximum number of different backend Services of one host name in one object.
 pub const MAX_BACKENDS: usize = 64;
 
+/// Parses the host name in the field at `path`. An invalid one is reported in `omitted`.
 pub(super) fn host_name(path: impl FnOnce() -> String, text: &str, omitted: &mut Vec<Reason>) -> Option<HostName> {
-    HostName::parse(text)
-        .map_err(|error| omit(omitted, Fault::new(Category::Name, format!("{error}; entry ignored")).at(path(), text)))
-        .ok()
+    match HostName::parse(text) {
+        Ok(host) => Some(host),
+        Err(error) => {
+            omit(omitted, Fault::new(Category::Name, format!("{error}; entry ignored")).at(path(), text));
+            None
+        }
+    }
 }
 
 /// Adds `backend` to `backends` unless it is a duplicate. A full list is reported in `omitted` under the field `path`.
@@ -72,11 +77,13 @@ impl HostSource {
 pub(super) fn annotated_hosts(meta: &RawMeta, omitted: &mut Vec<Reason>) -> Vec<HostName> {
     let mut hosts = Vec::new();
     for annotation in meta.annotation("hostname").into_iter().chain(meta.external_dns("hostname")) {
-        let path = || annotation.path();
         for text in entries(&annotation.value) {
-            let Some(host) = host_name(path, text, omitted).filter(|host| !hosts.contains(host)) else { continue };
+            let Some(host) = host_name(|| annotation.path(), text, omitted) else { continue };
+            if hosts.contains(&host) {
+                continue;
+            }
             if hosts.len() == MAX_HOSTS {
-                omit(omitted, Reason::long_list(path(), MAX_HOSTS, HOST_NAMES));
+                omit(omitted, Reason::long_list(annotation.path(), MAX_HOSTS, HOST_NAMES));
                 break;
             }
             hosts.push(host);
@@ -185,8 +192,10 @@ fn exclusions(meta: &RawMeta, omitted: &mut Vec<Reason>) -> RouteAnnotations {
     let mut settings = RouteAnnotations::default();
     let Some(annotation) = meta.annotation("exclude") else { return settings };
     // A single label is more likely a word such as `yes` than a host name.
-    let host = |text: &str| HostName::parse(text).ok().filter(|host| host.as_str().contains('.'));
-    let hosts: Option<Vec<HostName>> = entries(&annotation.value).take(MAX_HOSTS + 1).map(host).collect();
+    let hosts: Option<Vec<HostName>> = entries(&annotation.value)
+        .take(MAX_HOSTS + 1)
+        .map(|text| HostName::parse(text).ok().filter(|host| host.as_str().contains('.')))
+        .collect();
     match (annotation.value.parse(), hosts) {
         (Ok(is_excluded), _) => settings.is_excluded = is_excluded,
         (Err(_), Some(hosts)) if (1..=MAX_HOSTS).contains(&hosts.len()) => settings.excluded_hosts = hosts,
@@ -202,8 +211,11 @@ fn exclusions(meta: &RawMeta, omitted: &mut Vec<Reason>) -> RouteAnnotations {
 fn external_ttl(meta: &RawMeta, omitted: &mut Vec<Reason>) -> Option<u32> {
     let annotation = meta.external_dns("ttl")?;
     let text = &annotation.value;
-    let duration = || u32::try_from(text.parse::<SignedDuration>().ok()?.as_secs()).ok();
-    let ttl = text.parse().ok().or_else(duration).filter(|ttl| TTL_SECONDS.contains(ttl));
+    let seconds = match text.parse() {
+        Ok(seconds) => Some(seconds),
+        Err(_) => text.parse::<SignedDuration>().ok().and_then(|duration| u32::try_from(duration.as_secs()).ok()),
+    };
+    let ttl = seconds.filter(|ttl| TTL_SECONDS.contains(ttl));
     if ttl.is_none() {
         omit(omitted, Fault::INVALID_TTL.at(annotation.path(), text));
     }
@@ -221,11 +233,16 @@ pub(super) fn parse_targets(annotation: &Annotation<'_>, omitted: &mut Vec<Reaso
     let text = &annotation.value;
     let list: Vec<&str> = entries(text).take(MAX_INGRESS + 1).collect();
     let mut addresses = GatewayAddresses::default();
-    let is_valid =
-        first_entries(path, &list, MAX_INGRESS, ADDRESSES, omitted).iter().all(|entry| match entry.parse::<IpAddr>() {
+    let mut is_valid = true;
+    for entry in first_entries(path, &list, MAX_INGRESS, ADDRESSES, omitted) {
+        is_valid = match entry.parse::<IpAddr>() {
             Ok(address) => add_ip(&mut addresses, address),
             Err(_) => add_hostname(&mut addresses, entry, path, omitted),
-        });
+        };
+        if !is_valid {
+            break;
+        }
+    }
     if !is_valid || addresses.is_empty() {
         omit(omitted, Fault::INVALID_TARGET_LIST.at(path, text));
         return None;

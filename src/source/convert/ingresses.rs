@@ -102,14 +102,16 @@ pub(super) fn ingress(
     if rules.is_empty() && omitted.is_empty() {
         return Err(Unconverted::Ignored);
     }
-    let annotated_class = || class_name(&meta.foreign_annotation(INGRESS_CLASS)?.value);
+
+    let class =
+        class_name(&spec.ingress_class_name).or_else(|| class_name(&meta.foreign_annotation(INGRESS_CLASS)?.value));
     Ok(Object::Route(Route {
         key: RouteKey { kind: RouteKind::Ingress, namespace, name },
         created_at: meta.created_at(),
         rules,
         parents: Vec::new(),
         addresses,
-        class: class_name(&spec.ingress_class_name).or_else(annotated_class),
+        class,
         ports: ingress_ports(meta, !spec.tls.is_empty(), omitted),
         annotations,
     }))
@@ -117,8 +119,11 @@ pub(super) fn ingress(
 
 /// Reports whether the names in `spec.tls` include a host. As in a certificate, `*` stands for exactly one label.
 fn has_certificate(host: &HostName, tls_hosts: &BTreeSet<HostName>) -> bool {
-    let wildcard = || HostName::parse(&format!("*.{}", host.as_str().split_once('.')?.1)).ok();
-    tls_hosts.contains(host) || wildcard().is_some_and(|wildcard| tls_hosts.contains(&wildcard))
+    if tls_hosts.contains(host) {
+        return true;
+    }
+    let Some((_, parent)) = host.as_str().split_once('.') else { return false };
+    HostName::parse(&format!("*.{parent}")).is_ok_and(|wildcard| tls_hosts.contains(&wildcard))
 }
 
 /// Builder of one rule for each host name of an Ingress.
@@ -137,16 +142,23 @@ impl RuleBuilder<'_> {
             if source == HostSource::OnlySpec { Vec::new() } else { annotated_hosts(self.meta, self.omitted) };
         let mut default = RouteRule::default();
         self.add_backends(&mut default, &spec.default_backend, "spec.defaultBackend");
-        let mut all = default.clone();
+        let mut all_backends = default.clone();
+
         for (i, raw) in spec.rules.iter().enumerate() {
-            let mut paths =
-                raw.http.paths.iter().enumerate().filter(|(_, own)| !is_acme_solver(self.meta, &own.path)).peekable();
+            let mut paths = raw
+                .http
+                .paths
+                .iter()
+                .enumerate()
+                .filter(|(_, entry)| !is_acme_solver(self.meta, &entry.path))
+                .peekable();
+            // A rule without paths sends all requests to the default backend.
             let mut rule = if paths.peek().is_none() { default.clone() } else { RouteRule::default() };
             for (j, IngressPath { backend, .. }) in paths {
                 self.add_backends(&mut rule, backend, &format!("{RULES}[{i}].http.paths[{j}].backend"));
             }
             if !annotated.is_empty() {
-                merge(&mut all, rule.clone(), self.omitted);
+                merge(&mut all_backends, rule.clone(), self.omitted);
             }
             if !raw.host.is_empty()
                 && let Some(host) = host_name(|| format!("{RULES}[{i}].host"), &raw.host, self.omitted)
@@ -155,9 +167,10 @@ impl RuleBuilder<'_> {
                 self.add(host, rule);
             }
         }
+
         for host in annotated {
             if !self.rules.iter().any(|rule| rule.hosts.contains(&host)) {
-                self.add(host, all.clone());
+                self.add(host, all_backends.clone());
             }
         }
         self.rules
@@ -168,9 +181,7 @@ impl RuleBuilder<'_> {
         let total: usize = self.rules.iter().map(|rule| rule.backends.len()).sum();
         if new.backends.len() > 1 && total + new.backends.len() > MAX_TOTAL_BACKENDS {
             new.backends.truncate(1);
-            let path = RULES.to_owned();
-            let limit = MAX_TOTAL_BACKENDS;
-            omit(self.omitted, Reason::long_list(path, limit, "backends of all host names"));
+            omit(self.omitted, Reason::long_list(RULES, MAX_TOTAL_BACKENDS, "backends of all host names"));
         }
         if let Some(rule) = self.rules.iter_mut().find(|rule| rule.hosts.contains(&host)) {
             merge(rule, new, self.omitted);
@@ -188,7 +199,7 @@ impl RuleBuilder<'_> {
         }
         rule.has_unknown_backend |= backend.resource.is_some();
         let Some(IngressService { name, port }) = &backend.service else { return };
-        let action = (port.name == ALB_ACTION_PORT).then(|| alb_targets(self.meta, name, self.omitted)).flatten();
+        let action = if port.name == ALB_ACTION_PORT { alb_targets(self.meta, name, self.omitted) } else { None };
         let Some(targets) = action else { return self.add_service(rule, name, port, path) };
         for AlbTarget { service_name, service_port, .. } in targets.iter().filter(|target| target.weight != Some(0)) {
             let name = service_port.as_str().unwrap_or_default();
@@ -208,12 +219,13 @@ impl RuleBuilder<'_> {
             0 => port_name(|| format!("{path}.service.port.name"), &port.name).map(|name| name.map(BackendPort::Name)),
             number => port_number(|| format!("{path}.service.port.number"), number).map(BackendPort::Number).map(Some),
         };
-        match label_at(|| format!("{path}.service.name"), name).and_then(|name| Ok((name, port?))) {
-            Ok((name, port)) => {
+        let name = label_at(|| format!("{path}.service.name"), name);
+        match (name, port) {
+            (Ok(name), Ok(port)) => {
                 let service = ServiceKey { namespace: self.namespace.clone(), name };
                 add_backend(&mut rule.backends, RouteBackend { service, port }, RULES, self.omitted);
             }
-            Err(problem) => omit(self.omitted, problem),
+            (Err(problem), _) | (_, Err(problem)) => omit(self.omitted, problem),
         }
     }
 }
@@ -221,5 +233,7 @@ impl RuleBuilder<'_> {
 /// Adds the backends of `other` to `rule`.
 fn merge(rule: &mut RouteRule, other: RouteRule, omitted: &mut Vec<Reason>) {
     rule.has_unknown_backend |= other.has_unknown_backend;
-    other.backends.into_iter().for_each(|backend| add_backend(&mut rule.backends, backend, RULES, omitted));
+    for backend in other.backends {
+        add_backend(&mut rule.backends, backend, RULES, omitted);
+    }
 }

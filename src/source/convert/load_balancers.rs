@@ -52,11 +52,15 @@ impl RawStatus {
             if !ip.is_empty() {
                 let path = || format!("{PATH}[{i}].ip");
                 let address = address(path, ip)?;
-                if !add_ip(&mut addresses, address) {
+                let is_usable = add_ip(&mut addresses, address);
+                if !is_usable {
                     omitted.push(Fault::UNUSABLE_INGRESS_ADDRESS.at(path(), address));
                 }
-            } else if !hostname.is_empty() && !add_hostname(&mut addresses, hostname, PATH, omitted) {
-                omitted.push(Fault::INVALID_INGRESS_HOSTNAME.at(format!("{PATH}[{i}].hostname"), hostname));
+            } else if !hostname.is_empty() {
+                let is_valid = add_hostname(&mut addresses, hostname, PATH, omitted);
+                if !is_valid {
+                    omitted.push(Fault::INVALID_INGRESS_HOSTNAME.at(format!("{PATH}[{i}].hostname"), hostname));
+                }
             }
         }
         Ok(addresses)
@@ -92,7 +96,8 @@ pub(super) fn add_hostname(
     let names = &mut addresses.hostnames;
     if !names.contains(&name) {
         names.push(name);
-        names.truncate(first_entries(path, names, MAX_HOSTNAMES, HOST_NAMES, omitted).len());
+        let permitted = first_entries(path, names, MAX_HOSTNAMES, HOST_NAMES, omitted).len();
+        names.truncate(permitted);
     }
     true
 }
@@ -100,9 +105,12 @@ pub(super) fn add_hostname(
 /// Returns what `signpost.dev/internal` says about the object's load balancer, or `None` without this annotation.
 pub(super) fn declared_internal(meta: &RawMeta, omitted: &mut Vec<Reason>) -> Option<bool> {
     let annotation = meta.annotation("internal")?;
-    let report = |_| omit(omitted, Fault::INVALID_INTERNAL.at(annotation.path(), &annotation.value));
-    // A typing error must not publish the addresses.
-    Some(annotation.value.parse().map_err(report).unwrap_or(true))
+    let Ok(is_internal) = annotation.value.parse() else {
+        omit(omitted, Fault::INVALID_INTERNAL.at(annotation.path(), &annotation.value));
+        // A typing error must not publish the addresses.
+        return Some(true);
+    };
+    Some(is_internal)
 }
 
 /// Records in the addresses from an object's `status` whether the object's annotations make them internal.

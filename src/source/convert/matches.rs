@@ -41,33 +41,44 @@ impl RouteMatch {
         if path == (None, "") && self.headers.is_empty() && self.query_params.is_empty() && self.method.is_none() {
             return RouteBranch::MATCH_ALL;
         }
-        let headers = self.headers.iter().map(|own| (is_exact(&own.r#type), own.name.to_ascii_lowercase(), &own.value));
-        let parameters = self.query_params.iter().map(|own| (is_exact(&own.r#type), &own.name, &own.value));
+
+        let headers = self
+            .headers
+            .iter()
+            .map(|header| (is_exact(&header.r#type), header.name.to_ascii_lowercase(), &header.value));
+        let parameters =
+            self.query_params.iter().map(|parameter| (is_exact(&parameter.r#type), &parameter.name, &parameter.value));
         let method = self.method.as_ref().map(|method| match method {
             MethodMatch::Http(method) => (true, None, Some(method)),
             MethodMatch::Grpc { r#type, service, method } => (is_exact(r#type), service.as_ref(), method.as_ref()),
         });
+
         // Snapshots and peers carry the hash, so it must not depend on the build.
         let text = serde_json::json!((path, sorted_unique(headers), sorted_unique(parameters), method)).to_string();
         let hash = *digest(&SHA256, text.as_bytes()).as_ref().first_chunk().expect("a digest has 32 octets");
+        // The hash must differ from `MATCH_ALL`, and leaves one bit for `OPT_IN`.
         let hash = (u32::from_be_bytes(hash) & !RouteBranch::OPT_IN).max(RouteBranch::MATCH_ALL + 1);
         if self.headers.is_empty() && self.query_params.is_empty() { hash } else { hash | RouteBranch::OPT_IN }
     }
 
     /// Returns a path or a gRPC service with which a probe meets the conditions.
     pub fn probe_target(&self) -> Option<&str> {
-        let target = match &self.method {
+        if !self.headers.is_empty() || !self.query_params.is_empty() {
+            return None;
+        }
+        match &self.method {
             Some(MethodMatch::Grpc { r#type, service, method }) => {
                 service.as_deref().filter(|service| is_exact(r#type) && method.is_none() && is_grpc_route(service))
             }
             Some(MethodMatch::Http(method)) if method != "GET" => None,
-            Some(MethodMatch::Http(_)) | None => Some(&*self.path.value)
-                .filter(|path| self.path.r#type.as_deref() != Some("RegularExpression") && is_path(path)),
-        };
-        target.filter(|_| self.headers.is_empty() && self.query_params.is_empty())
+            Some(MethodMatch::Http(_)) | None => {
+                let is_literal = self.path.r#type.as_deref() != Some("RegularExpression");
+                (is_literal && is_path(&self.path.value)).then_some(self.path.value.as_str())
+            }
+        }
     }
 }
 
 fn is_exact(match_type: &Option<String>) -> bool {
-    match_type.as_deref().is_none_or(|own| own == "Exact")
+    match_type.as_deref().is_none_or(|match_type| match_type == "Exact")
 }

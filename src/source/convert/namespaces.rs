@@ -60,18 +60,18 @@ pub(super) fn is_within_limits(key: &str, values: &[String]) -> bool {
 }
 
 impl AllowedNamespaces {
-    /// Returns the selector, or `None` if `from` is not set. `own` is the namespace of the Gateway, and `path` that of this
-    /// field. Paths in errors are relative to the field.
+    /// Returns the selector, or `None` if `from` is not set. `path` is that of this field. Paths in errors are relative
+    /// to the field.
     pub fn selector(
         &self,
-        own: &Label,
+        gateway_namespace: &Label,
         path: &str,
         omitted: &mut Vec<Reason>,
     ) -> Result<Option<NamespaceSelector>, Reason> {
         Ok(Some(match self.from.as_str() {
             "" => return Ok(None),
             "None" => NamespaceSelector::only(&[]),
-            "Same" => NamespaceSelector::only(&[own]),
+            "Same" => NamespaceSelector::only(&[gateway_namespace]),
             "All" => NamespaceSelector::default(),
             "Selector" => self.selector.convert(&format!("{path}.selector"), omitted),
             other => return Err(Fault::NOT_A_NAMESPACE_RULE.at("from", other)),

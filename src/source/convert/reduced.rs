@@ -49,12 +49,12 @@ pub fn from_reduced(kind: ObjectKind, key: ObjectKey, line: Option<&str>, cluste
     if is_in_other_namespace(kind, &key.namespace, cluster) {
         return Converted::NotExported(key, Reason::OtherNamespace);
     }
-    let is_in_own_namespace = || kind.namespaces(cluster).iter().all(|own| own.as_str() == &*key.namespace);
     let is_wanted = match kind {
         ObjectKind::Namespace => cluster.namespaces.allows(&key.name),
-        ObjectKind::Directive => is_in_own_namespace(),
+        ObjectKind::Directive => is_in_configured_namespace(kind, &key, cluster),
         ObjectKind::AcmeUpdates => {
-            is_in_own_namespace() && cluster.acme.iter().flat_map(|acme| &acme.names).any(|name| **name == *key.name)
+            is_in_configured_namespace(kind, &key, cluster)
+                && cluster.acme.iter().flat_map(|acme| &acme.names).any(|name| **name == *key.name)
         }
         _ => true,
     };
@@ -63,16 +63,22 @@ pub fn from_reduced(kind: ObjectKind, key: ObjectKey, line: Option<&str>, cluste
     }
     match decode(kind, &key, line) {
         Ok(Object::Service(service)) => select_service(service, key, cluster),
-        Ok(Object::Directive(key, own)) => {
-            let [reason, author] = [&own.reason, &own.author].map(|text| clip(text, MAX_TEXT_LENGTH).into());
+        Ok(Object::Directive(key, directive)) => {
+            let reason = clip(&directive.reason, MAX_TEXT_LENGTH).into();
+            let author = clip(&directive.author, MAX_TEXT_LENGTH).into();
             Converted::Object {
-                object: Object::Directive(key, Directive { reason, author, ..own }),
+                object: Object::Directive(key, Directive { reason, author, ..directive }),
                 omitted: Vec::new(),
             }
         }
         Ok(object) => Converted::Object { object, omitted: Vec::new() },
         Err(problem) => Converted::Malformed { key: Some(key), problem },
     }
+}
+
+/// Reports whether an object is in the namespace from which the reader wants its kind, if the configuration names one.
+fn is_in_configured_namespace(kind: ObjectKind, key: &ObjectKey, cluster: &ClusterConfig) -> bool {
+    kind.namespaces(cluster).iter().all(|namespace| namespace.as_str() == &*key.namespace)
 }
 
 /// Applies the reader's rule for exports, and removes what its zones do not use.
@@ -85,7 +91,8 @@ fn select_service(mut service: Service, key: ObjectKey, cluster: &ClusterConfig)
         if !service.exported && !cluster.uses_service_exports() {
             return Converted::NotExported(key, missing_export(cluster.export));
         }
-        (service.route, service.gateway) = (None, None);
+        service.route = None;
+        service.gateway = None;
     }
     Converted::Object { object: Object::Service(service), omitted: Vec::new() }
 }
@@ -124,33 +131,44 @@ fn check_service(service: &Service) -> Checked {
     check_balancer("ingress", &service.ingress, &service.hostnames)?;
     let has_no_balancer = service.ingress.is_empty() && service.hostnames.is_empty();
     require("exposure", has_no_balancer || service.exposure == Exposure::LoadBalancer)?;
-    service.replaced_status.iter().try_for_each(|status| check_addresses("replacedStatus", status))?;
-    service.gateway.iter().try_for_each(|gateway| subdomain("gateway", &gateway.name))?;
+    if let Some(status) = &service.replaced_status {
+        check_addresses("replacedStatus", status)?;
+    }
+    if let Some(gateway) = &service.gateway {
+        subdomain("gateway", &gateway.name)?;
+    }
     check_ports(&service.ports)?;
     check_overrides(&service.overrides)?;
     check_bindings(&service.bindings, &service.ports)?;
+
     let reported = service.readiness.as_ref().ok_or_else(|| invalid("readiness"))?;
-    for ports in reported.as_backend.iter().chain([&reported.overall]).map(|own| &own.unready_ports) {
+    for ports in reported.as_backend.iter().chain([&reported.overall]).map(|readiness| &readiness.unready_ports) {
         check_ports(ports)?;
         require("unreadyPorts", ports.iter().all(|port| service.ports.contains(port)))?;
     }
+
     let Some(route) = &service.route else { return Ok(()) };
     // The route's namespace decides which names it may claim.
-    let is_own = route.key.kind == RouteKind::Service
+    let belongs_to_service = route.key.kind == RouteKind::Service
         && ObjectKey::new(&route.key.namespace, &route.key.name) == ObjectKey::from(&service.key)
         && matches!(&route.rules[..], [rule] if rule.backends == [RouteBackend { service: service.key.clone(), port: None }]);
-    require("route", is_own).and(check_route(route))
+    require("route", belongs_to_service).and(check_route(route))
 }
 
 fn check_bindings(bindings: &[ServiceBinding], ports: &[Port]) -> Checked {
     check_length("bindings", bindings.len(), ports.len())?;
+    let is_sorted = bindings.is_sorted_by(|first, second| (&first.scheme, first.port) < (&second.scheme, second.port));
+    let all_have_ports = bindings.iter().all(|binding| ports.iter().any(|port| is_binding_of(binding, port)));
+    require("bindings", is_sorted && all_have_ports)
+}
+
+/// Reports whether an `appProtocol` of `port` could have resulted in `binding`.
+fn is_binding_of(binding: &ServiceBinding, port: &Port) -> bool {
     let all_versions = Alpn::HTTP1.union(Alpn::H2).union(Alpn::H3);
-    let fits = |binding: &ServiceBinding, port: &Port| match binding.scheme.as_str() {
+    match binding.scheme.as_str() {
         HTTPS_SCHEME => binding.port == port.number && !binding.alpn.is_empty() && all_versions.contains(binding.alpn),
         scheme => ServiceBinding::from_app_protocol(scheme, port).as_ref() == Some(binding),
-    };
-    let is_sorted = bindings.is_sorted_by(|one, other| (&one.scheme, one.port) < (&other.scheme, other.port));
-    require("bindings", is_sorted && bindings.iter().all(|binding| ports.iter().any(|port| fits(binding, port))))
+    }
 }
 
 fn check_slice(slice: &EndpointSlice) -> Checked {
@@ -164,18 +182,29 @@ fn check_slice(slice: &EndpointSlice) -> Checked {
 
 fn check_route(route: &Route) -> Checked {
     // An Ingress has a rule for each name. Other routes have one for the names in `spec`, and one for those in annotations.
-    let (rules, hosts) = if route.key.kind == RouteKind::Ingress { (MAX_HOSTS, 1) } else { (2, MAX_HOSTS) };
-    check_length("rules", route.rules.len(), rules)?;
-    route.rules.iter().try_for_each(|rule| check_length("hosts", rule.hosts.len(), hosts).and(check_rule(rule)))?;
+    let is_ingress = route.key.kind == RouteKind::Ingress;
+    let max_rules = if is_ingress { MAX_HOSTS } else { 2 };
+    let max_hosts_per_rule = if is_ingress { 1 } else { MAX_HOSTS };
+    check_length("rules", route.rules.len(), max_rules)?;
+    for rule in &route.rules {
+        check_length("hosts", rule.hosts.len(), max_hosts_per_rule)?;
+        check_rule(rule)?;
+    }
     check_length("backends", route.rules.iter().map(|rule| rule.backends.len()).sum(), MAX_TOTAL_BACKENDS + MAX_HOSTS)?;
+
     let has_parents = !route.rules.is_empty() && !matches!(route.key.kind, RouteKind::Ingress | RouteKind::Service);
     check_length("parents", route.parents.len(), if has_parents { MAX_PARENTS } else { 0 })?;
     for parent in &route.parents {
-        parent.listener.iter().chain([&parent.gateway.name]).try_for_each(|name| subdomain("parents", name))?;
+        if let Some(listener) = &parent.listener {
+            subdomain("parents", listener)?;
+        }
+        subdomain("parents", &parent.gateway.name)?;
         check_conditions([&parent.accepted, &parent.resolved_refs])?;
     }
+
     check_length("ports", route.ports.len(), MAX_ALB_PORTS)?;
-    require("ports", route.ports.is_empty() != (route.key.kind == RouteKind::Ingress))?;
+    // An Ingress always has ports, and other routes never.
+    require("ports", route.ports.is_empty() != is_ingress)?;
     require("class", route.class.as_deref().and_then(class_name) == route.class)?;
     check_addresses("addresses", &route.addresses).and(check_annotations(&route.annotations))
 }
@@ -186,7 +215,10 @@ fn check_rule(rule: &RouteRule) -> Checked {
     check_length("matches", split.branches.iter().map(|branch| branch.matches.len().max(1)).sum(), MAX_MATCHES)?;
     for weights in split.branches.iter().map(|branch| &branch.weights) {
         check_length("weights", weights.len(), rule.backends.len() + 1)?;
-        require("weights", weights.iter().all(|(at, _)| at.is_none_or(|at| at < rule.backends.len())))?;
+        require(
+            "weights",
+            weights.iter().all(|(backend, _)| backend.is_none_or(|position| position < rule.backends.len())),
+        )?;
     }
     require("probeTarget", split.probe_target.as_ref().is_none_or(|target| is_path(target) || is_grpc_route(target)))
 }
@@ -194,12 +226,14 @@ fn check_rule(rule: &RouteRule) -> Checked {
 fn check_gateway(gateway: &Gateway) -> Checked {
     let parent_kind = (gateway.key.kind == GatewayKind::ListenerSet).then_some(GatewayKind::Gateway);
     require("parent", gateway.parent.as_ref().map(|parent| parent.kind) == parent_kind)?;
-    gateway.parent.iter().try_for_each(|parent| subdomain("parent", &parent.name))?;
+    if let Some(parent) = &gateway.parent {
+        subdomain("parent", &parent.name)?;
+    }
     require("class", gateway.class.as_deref().and_then(class_name) == gateway.class)?;
     check_length("listeners", gateway.listeners.len(), MAX_LISTENERS)?;
     for listener in &gateway.listeners {
         subdomain("listeners", &listener.name)?;
-        require("routeKinds", listener.route_kinds.is_sorted_by(|one, other| one < other))?;
+        require("routeKinds", listener.route_kinds.is_sorted_by(|first, second| first < second))?;
         check_selector(&listener.route_namespaces)?;
         check_conditions([&listener.programmed])?;
     }
@@ -218,17 +252,20 @@ fn check_selector(NamespaceSelector(terms): &NamespaceSelector) -> Checked {
 }
 
 fn check_conditions<const N: usize>(conditions: [&Condition; N]) -> Checked {
-    let is_printable = |condition: &Condition| match condition {
-        Condition::False(reason) => reason.len() <= MAX_REASON_LENGTH && reason.chars().all(|c| c.is_ascii_graphic()),
-        Condition::True | Condition::Missing => true,
-    };
-    require("conditions", conditions.into_iter().all(is_printable))
+    for condition in conditions {
+        if let Condition::False(reason) = condition {
+            let is_printable = reason.chars().all(|character| character.is_ascii_graphic());
+            require("conditions", reason.len() <= MAX_REASON_LENGTH && is_printable)?;
+        }
+    }
+    Ok(())
 }
 
 fn check_annotations(annotations: &RouteAnnotations) -> Checked {
     let RouteAnnotations { overrides, probe, target, is_excluded: _, excluded_hosts } = annotations;
-    let is_valid = |text: &str| text.len() <= MAX_TEXT_LENGTH && ProbeSpec::parse_for_route(text).is_ok();
-    require("probe", probe.as_deref().is_none_or(is_valid))?;
+    if let Some(probe) = probe {
+        require("probe", probe.len() <= MAX_TEXT_LENGTH && ProbeSpec::parse_for_route(probe).is_ok())?;
+    }
     check_length("excludedHosts", excluded_hosts.len(), MAX_HOSTS)?;
     check_addresses("target", target).and(check_overrides(overrides))
 }
@@ -243,7 +280,7 @@ fn check_overrides(overrides: &AnnotationOverrides) -> Checked {
 fn check_directive(directive: &Directive) -> Checked {
     let Directive { action, from, until, .. } = *directive;
     if let DirectiveAction::Drain { duration } | DirectiveAction::Undrain { duration } = action {
-        require("duration", duration.is_zero() || duration <= MAX_DRAIN_DURATION && from.is_some())?;
+        require("duration", duration.is_zero() || (duration <= MAX_DRAIN_DURATION && from.is_some()))?;
     }
     require("until", [Some(jiff::Timestamp::UNIX_EPOCH), from, until].into_iter().flatten().is_sorted())
 }
@@ -267,7 +304,10 @@ fn check_ips(path: &str, ips: &[IpAddr], limit: usize) -> Checked {
     check_length(path, ips.len(), limit)?;
     // Ranges of IPv4 addresses would not apply to one that is written as IPv6.
     require(path, ips.iter().all(|ip| *ip == ip.to_canonical()))?;
-    ips.iter().find(|ip| is_unusable(**ip)).map_or(Ok(()), |ip| Err(Fault::UNUSABLE_ADDRESS.at(path, ip)))
+    match ips.iter().find(|ip| is_unusable(**ip)) {
+        Some(ip) => Err(Fault::UNUSABLE_ADDRESS.at(path, ip)),
+        None => Ok(()),
+    }
 }
 
 fn are_distinct<T: Ord>(items: impl IntoIterator<Item = T>) -> bool {

@@ -105,19 +105,29 @@ pub(super) fn route(raw: &RawRoute, conversion: &mut Conversion<'_>) -> Result<O
     }
     let omitted = &mut conversion.omitted;
     let (namespace, name) = object_name(&raw.metadata)?;
+
+    let texts = first_entries("spec.hostnames", &raw.spec.hostnames, MAX_HOSTS, HOST_NAMES, omitted);
     let mut hosts = Vec::new();
-    for (i, text) in
-        first_entries("spec.hostnames", &raw.spec.hostnames, MAX_HOSTS, HOST_NAMES, omitted).iter().enumerate()
-    {
-        hosts.extend(host_name(|| format!("spec.hostnames[{i}]"), text, omitted).filter(|host| !hosts.contains(host)));
+    for (i, text) in texts.iter().enumerate() {
+        if let Some(host) = host_name(|| format!("spec.hostnames[{i}]"), text, omitted)
+            && !hosts.contains(&host)
+        {
+            hosts.push(host);
+        }
     }
     let source = HostSource::read(&raw.metadata, "gateway-hostname-source");
     let annotated = if source == HostSource::OnlySpec { Vec::new() } else { annotated_hosts(&raw.metadata, omitted) };
+
     // A rule without names has those of its listeners. A route that only has invalid names must not get them.
-    let uses_spec = source != HostSource::OnlyAnnotations && hosts.is_empty() == raw.spec.hostnames.is_empty();
-    let lists = uses_spec.then_some(hosts).into_iter().chain((!annotated.is_empty()).then_some(annotated));
+    let has_only_invalid_names = hosts.is_empty() && !raw.spec.hostnames.is_empty();
     let rule = backends(raw, &namespace, omitted);
-    let rules: Vec<RouteRule> = lists.map(|hosts| RouteRule { hosts, ..rule.clone() }).collect();
+    let mut rules = Vec::new();
+    if source != HostSource::OnlyAnnotations && !has_only_invalid_names {
+        rules.push(RouteRule { hosts, ..rule.clone() });
+    }
+    if !annotated.is_empty() {
+        rules.push(RouteRule { hosts: annotated, ..rule });
+    }
     Ok(Object::Route(Route {
         key: RouteKey { kind, namespace, name },
         created_at: raw.metadata.created_at(),
@@ -146,7 +156,9 @@ fn parents(raw: &RawRoute, omitted: &mut Vec<Reason>) -> Vec<RouteParent> {
 
 fn parent(kind: GatewayKind, reference: &ObjectReference, route: &RawRoute) -> Result<RouteParent, Reason> {
     let listener = reference.section_name.as_deref().filter(|name| !name.is_empty());
-    listener.map_or(Ok(()), |name| subdomain("sectionName", name))?;
+    if let Some(name) = listener {
+        subdomain("sectionName", name)?;
+    }
     let conditions = parent_status(reference, route).map_or(&[][..], |status| &status.conditions);
     Ok(RouteParent {
         gateway: gateway_key(kind, reference, &route.metadata)?,
@@ -162,27 +174,37 @@ fn parent(kind: GatewayKind, reference: &ObjectReference, route: &RawRoute) -> R
 /// Controllers leave the entries of their predecessors in place, so the highest `observedGeneration` decides. An entry can
 /// differ from the reference in `sectionName` or `port`: some controllers add these fields, and the status lags behind edits.
 fn parent_status<'a>(reference: &ObjectReference, route: &'a RawRoute) -> Option<&'a ParentStatus> {
-    let is_entry_of = |status: &ParentStatus, other: &ObjectReference| {
-        let own = &status.parent_ref;
-        (&own.section_name, own.port) == (&other.section_name, other.port)
-            && is_same_object(own, other, &route.metadata)
-    };
-    let is_usable = |status: &&ParentStatus| {
-        let is_of_other = || route.spec.parent_refs.iter().take(MAX_PARENTS).any(|other| is_entry_of(status, other));
-        is_entry_of(status, reference)
-            || is_same_object(&status.parent_ref, reference, &route.metadata) && !is_of_other()
-    };
-    route.status.parents.iter().filter(is_usable).max_by_key(|status| {
+    let usable = route.status.parents.iter().filter(|status| status.may_describe(reference, route));
+    usable.max_by_key(|status| {
         let conditions = &status.conditions;
         (
             conditions.iter().map(|condition| condition.observed_generation).max(),
-            is_entry_of(status, reference),
+            status.is_exactly_for(reference, route),
             // A controller can report a refusal for a Gateway that belongs to another one.
             Reverse(condition(conditions, "Accepted")),
             conditions.iter().map(|condition| &condition.last_transition_time).max(),
             Reverse(condition(conditions, "ResolvedRefs")),
         )
     })
+}
+
+impl ParentStatus {
+    /// Reports whether this entry names the same object, section and port as `reference`, which is a parent of `route`.
+    fn is_exactly_for(&self, reference: &ObjectReference, route: &RawRoute) -> bool {
+        self.parent_ref.section_name == reference.section_name
+            && self.parent_ref.port == reference.port
+            && is_same_object(&self.parent_ref, reference, &route.metadata)
+    }
+
+    /// Reports whether this entry is exactly for `reference`, or names the same object and is exactly for no other parent.
+    fn may_describe(&self, reference: &ObjectReference, route: &RawRoute) -> bool {
+        if self.is_exactly_for(reference, route) {
+            return true;
+        }
+        let mut parents = route.spec.parent_refs.iter().take(MAX_PARENTS);
+        is_same_object(&self.parent_ref, reference, &route.metadata)
+            && !parents.any(|parent| self.is_exactly_for(parent, route))
+    }
 }
 
 /// Returns the kind of a parent, or `None` if it is neither a Gateway nor a ListenerSet.
@@ -205,16 +227,16 @@ pub(super) fn gateway_key(
     Ok(GatewayKey { kind, namespace, name: reference.name.as_str().into() })
 }
 
-/// Returns the namespace of a referenced object. `own` is the namespace of the object that contains the reference.
-fn namespace_of<'a>(reference: &'a ObjectReference, own: &'a str) -> &'a str {
-    reference.namespace.as_deref().filter(|namespace| !namespace.is_empty()).unwrap_or(own)
+/// Returns the namespace of a referenced object. `default` is the namespace of the object that contains the reference.
+fn namespace_of<'a>(reference: &'a ObjectReference, default: &'a str) -> &'a str {
+    reference.namespace.as_deref().filter(|namespace| !namespace.is_empty()).unwrap_or(default)
 }
 
 /// Reports whether two `parentRefs` of `route` name the same object. Omitted fields equal their default values.
-fn is_same_object(one: &ObjectReference, other: &ObjectReference, route: &RawMeta) -> bool {
-    one.name == other.name
-        && gateway_kind(one) == gateway_kind(other)
-        && namespace_of(one, &route.namespace) == namespace_of(other, &route.namespace)
+fn is_same_object(first: &ObjectReference, second: &ObjectReference, route: &RawMeta) -> bool {
+    first.name == second.name
+        && gateway_kind(first) == gateway_kind(second)
+        && namespace_of(first, &route.namespace) == namespace_of(second, &route.namespace)
 }
 
 /// Returns the status condition whose `type` is `kind`. It counts even if it is older than the object, because a gateway
@@ -241,45 +263,69 @@ fn backends(raw: &RawRoute, namespace: &Label, omitted: &mut Vec<Reason>) -> Rou
     let mut has_mirror = false;
     let mut match_count = 0;
     for (i, RawRouteRule { matches, filters, backend_refs }) in raw.spec.rules.iter().enumerate() {
-        let is_solver = |path: &str| is_acme_solver(&raw.metadata, path);
-        if matches.iter().all(|own| is_solver(&own.path.value)) && (!matches.is_empty() || is_solver("/")) {
+        if only_solves_acme(matches, &raw.metadata) {
             continue;
         }
         let mut filters = filters.iter().chain(backend_refs.iter().flat_map(|reference| &reference.filters));
         has_mirror |= filters.any(|filter| filter.r#type == "RequestMirror");
+
+        // Sum of the weights by position in `rule.backends`. `None` stands for all backends that are not listed there.
         let mut weights = BTreeMap::<Option<usize>, u32>::new();
         for (j, reference) in backend_refs.iter().enumerate() {
             let weight = reference.weight.map_or(1, |weight| u32::try_from(weight).unwrap_or(u32::MAX));
             has_zero_weight |= weight == 0;
             has_weight |= weight > 0;
-            match (weight > 0).then(|| add_reference(&mut rule, reference, namespace, omitted)) {
-                Some(Ok(at)) => {
-                    _ = weights.entry(at).and_modify(|sum| *sum = sum.saturating_add(weight)).or_insert(weight)
+            if weight == 0 {
+                continue;
+            }
+            match add_reference(&mut rule, reference, namespace, omitted) {
+                Ok(position) => {
+                    let sum = weights.entry(position).or_default();
+                    *sum = sum.saturating_add(weight);
                 }
-                Some(Err(problem)) => omit(omitted, problem.within(&format!("spec.rules[{i}].backendRefs[{j}]"))),
-                None => {}
+                Err(problem) => omit(omitted, problem.within(&format!("spec.rules[{i}].backendRefs[{j}]"))),
             }
         }
+
         match_count += matches.len().max(1);
         if match_count > MAX_MATCHES {
             omit(omitted, Reason::long_list("spec.rules", MAX_MATCHES, "matches"));
             continue;
         }
-        let targets =
-            matches.iter().filter(|_| !weights.is_empty()).filter_map(RouteMatch::probe_target).map(Arc::from);
-        split.probe_target = split.probe_target.take().into_iter().chain(targets).min_by_key(|target| target.len());
-        let matches =
-            matches.iter().map(RouteMatch::fingerprint).chain(matches.is_empty().then_some(RouteBranch::MATCH_ALL));
-        split.branches.push(RouteBranch { matches: matches.collect(), weights: weights.into_iter().collect() });
+        // Probes use the shortest path or gRPC service that leads to a backend.
+        if !weights.is_empty() {
+            for target in matches.iter().filter_map(RouteMatch::probe_target) {
+                if split.probe_target.as_ref().is_none_or(|shortest| target.len() < shortest.len()) {
+                    split.probe_target = Some(Arc::from(target));
+                }
+            }
+        }
+        let matches = if matches.is_empty() {
+            vec![RouteBranch::MATCH_ALL]
+        } else {
+            matches.iter().map(RouteMatch::fingerprint).collect()
+        };
+        split.branches.push(RouteBranch { matches, weights: weights.into_iter().collect() });
     }
-    let matches_all = |branch: &RouteBranch| branch.matches.contains(&RouteBranch::MATCH_ALL);
-    split.probe_target.take_if(|_| split.branches.iter().any(matches_all));
+
+    // If one rule matches all requests, probes need no special target.
+    if split.branches.iter().any(|branch| branch.matches.contains(&RouteBranch::MATCH_ALL)) {
+        split.probe_target = None;
+    }
     split.has_idle_backend = has_zero_weight && !has_mirror;
     let is_plain =
         matches!(&split.branches[..], [only] if only.matches == [RouteBranch::MATCH_ALL] && only.weights.len() <= 1);
     rule.split = (!is_plain || has_zero_weight).then(|| Box::new(split));
     rule.is_switched_off = has_zero_weight && !has_weight;
     rule
+}
+
+/// Reports whether a rule with these `matches` only answers ACME challenges. A rule without matches has the path `/`.
+fn only_solves_acme(matches: &[RouteMatch], route: &RawMeta) -> bool {
+    if matches.is_empty() {
+        return is_acme_solver(route, "/");
+    }
+    matches.iter().all(|entry| is_acme_solver(route, &entry.path.value))
 }
 
 /// Adds an entry of `backendRefs` to `rule`. Returns its position in the rule's backends, if it is one of these Services.
@@ -297,11 +343,11 @@ fn add_reference(
     }
     let backend = service_backend(reference, namespace)?;
     add_backend(&mut rule.backends, backend.clone(), "spec.rules", omitted);
-    Ok(rule.backends.iter().position(|own| *own == backend))
+    Ok(rule.backends.iter().position(|listed| *listed == backend))
 }
 
-fn service_backend(reference: &ObjectReference, own: &Label) -> Result<RouteBackend, Reason> {
-    let namespace = label("namespace", namespace_of(reference, own.as_str()))?;
+fn service_backend(reference: &ObjectReference, route_namespace: &Label) -> Result<RouteBackend, Reason> {
+    let namespace = label("namespace", namespace_of(reference, route_namespace.as_str()))?;
     let service = ServiceKey { namespace, name: label("name", &reference.name)? };
     let port = reference.port.map(|port| port_number(|| "port".to_owned(), port)).transpose()?;
     Ok(RouteBackend { service, port: port.map(BackendPort::Number) })

@@ -93,6 +93,7 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
     if !exported && !cluster.uses_service_exports() && !cluster.hosts {
         return Err(Unconverted::NotExported(missing_export(cluster.export)));
     }
+
     let key = service_key(metadata)?;
     let cluster_address = cluster_address(spec, omitted)?;
     // The API server refuses a Service without ports unless it is headless. A manifest without `ports` is accepted and
@@ -106,6 +107,7 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
         return Err(Fault::NULL_LIST.at("spec.ports", "null").into());
     }
     let ports = service_ports(&spec.ports, omitted)?;
+
     let has_cluster_ip = !is_external_name && cluster_address != ClusterAddress::Headless;
     let annotated = annotated_addresses(metadata, has_cluster_ip || exposure == Exposure::LoadBalancer, omitted);
     let is_annotated = annotated.is_some();
@@ -115,16 +117,23 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
         balancer = status.addresses(omitted)?;
         mark_internal(&mut balancer, metadata, omitted);
     }
-    let replaced_status = annotated.map(|annotated| Box::new(std::mem::replace(&mut balancer, annotated)));
+    // The annotation takes the place of the load balancer in the status.
+    let mut replaced_status = None;
+    if let Some(annotated) = annotated {
+        replaced_status = Some(Box::new(balancer));
+        balancer = annotated;
+    }
     let exposure = if is_annotated { Exposure::LoadBalancer } else { exposure };
+
     let route =
-        (cluster.hosts && !is_external_name).then(|| service_route(metadata, &key, is_annotated, omitted)).flatten();
-    let gateway = cluster.hosts.then(|| labelled_gateway(metadata)).flatten();
+        if cluster.hosts && !is_external_name { service_route(metadata, &key, is_annotated, omitted) } else { None };
+    let gateway = if cluster.hosts { labelled_gateway(metadata) } else { None };
     let has_address =
-        exposure == Exposure::LoadBalancer || route.as_ref().is_some_and(|own| !own.annotations.target.is_empty());
+        exposure == Exposure::LoadBalancer || route.as_ref().is_some_and(|route| !route.annotations.target.is_empty());
     let is_only_gateway = gateway.is_some() && route.is_none();
     let AnnotationValues { overrides, probe } =
         parse_annotations(metadata, has_address, &ports, is_only_gateway, omitted);
+
     Ok(Object::Service(Service {
         route: route.map(Box::new),
         bindings: bindings(&spec.ports, &ports),
@@ -208,7 +217,9 @@ fn parse_annotations(
             }
             _ => set_override(&mut values.overrides, name, value),
         };
-        omitted.extend(fault.map(|fault| fault.at(annotation.path(), value)));
+        if let Some(fault) = fault {
+            omitted.push(fault.at(annotation.path(), value));
+        }
     }
     values
 }
@@ -245,14 +256,13 @@ pub(super) fn service_ports(raw: &[ServicePort], omitted: &mut Vec<Reason>) -> R
     let mut seen = PortNames::default();
     let mut ports = Vec::with_capacity(raw.len());
     for (i, port) in raw.iter().enumerate() {
-        let field = |name: &str| format!("spec.ports[{i}].{name}");
-        let number = port_number(|| field("port"), port.port)?;
-        let protocol = protocol(|| field("protocol"), &port.protocol)?;
-        let name = port_name(|| field("name"), &port.name)?;
+        let number = port_number(|| format!("spec.ports[{i}].port"), port.port)?;
+        let protocol = protocol(|| format!("spec.ports[{i}].protocol"), &port.protocol)?;
+        let name = port_name(|| format!("spec.ports[{i}].name"), &port.name)?;
         if name.is_none() && raw.len() > 1 {
-            return Err(Fault::UNNAMED_PORT.at(field("name"), &port.name));
+            return Err(Fault::UNNAMED_PORT.at(format!("spec.ports[{i}].name"), &port.name));
         }
-        seen.insert(|| field("name"), &port.name)?;
+        seen.insert(|| format!("spec.ports[{i}].name"), &port.name)?;
         ports.push(Port { name, protocol, number });
     }
     Ok(ports)

@@ -100,6 +100,7 @@ pub(super) fn slice(raw: &RawEndpointSlice, conversion: &mut Conversion<'_>) -> 
     if is_imported || service.is_empty() || raw.address_type == "FQDN" {
         return Err(Unconverted::Ignored);
     }
+
     let (namespace, name) = object_name(&raw.metadata)?;
     let service = label("metadata.labels[kubernetes.io/service-name]", service)?;
     let wrong_family = match raw.address_type.as_str() {
@@ -107,6 +108,7 @@ pub(super) fn slice(raw: &RawEndpointSlice, conversion: &mut Conversion<'_>) -> 
         "IPv6" => Fault::NOT_IPV6,
         other => return Err(Fault::NOT_AN_ADDRESS_TYPE.at("addressType", other).into()),
     };
+
     let raw_endpoints = first_entries("endpoints", &raw.endpoints, MAX_ENDPOINTS, "endpoints", omitted);
     let mut endpoints = Vec::with_capacity(raw_endpoints.len());
     for (i, endpoint) in raw_endpoints.iter().enumerate() {
@@ -120,6 +122,7 @@ pub(super) fn slice(raw: &RawEndpointSlice, conversion: &mut Conversion<'_>) -> 
     Ok(Object::Slice(EndpointSlice { namespace, name, service, endpoints, ports, has_all_ports }))
 }
 
+/// Converts the endpoint at position `i`. `wrong_family` is the fault of an address that contradicts `addressType`.
 fn endpoint(i: usize, raw: &RawEndpoint, wrong_family: &Fault, omitted: &mut Vec<Reason>) -> Result<Endpoint, Reason> {
     if raw.addresses.is_empty() {
         return Err(Fault::EMPTY_LIST.at(format!("endpoints[{i}].addresses"), "[]"));
@@ -127,10 +130,11 @@ fn endpoint(i: usize, raw: &RawEndpoint, wrong_family: &Fault, omitted: &mut Vec
     // One path for all endpoints, because a slice needs one warning and not one for each endpoint.
     let raw_addresses = first_entries("endpoints[].addresses", &raw.addresses, MAX_ADDRESSES, ADDRESSES, omitted);
     let mut addresses = Vec::with_capacity(raw_addresses.len());
+    let expects_ipv4 = *wrong_family == Fault::NOT_IPV4;
     for (j, text) in raw_addresses.iter().enumerate() {
         let path = || format!("endpoints[{i}].addresses[{j}]");
         let address = usable_address(path, text)?;
-        if address.is_ipv4() != (*wrong_family == Fault::NOT_IPV4) {
+        if address.is_ipv4() != expects_ipv4 {
             return Err(wrong_family.at(path(), text));
         }
         addresses.push(address);

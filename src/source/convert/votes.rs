@@ -39,31 +39,41 @@ pub fn ballot_annotations(ballot: &Ballot, cluster: &Label) -> BTreeMap<String, 
 /// Converts the Lease of an instance. Its timestamps are ignored, because they come from another machine's clock.
 pub(super) fn ballot(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
     let mut parts: Vec<BallotPart> = decode(&raw.metadata, "ballot")?;
-    parts.sort_by(|one, other| one.key().cmp(&other.key()));
+    parts.sort_by(|first, second| first.key().cmp(&second.key()));
     // Other invalid annotations do not affect the votes.
-    let latency = decode::<LatencyReport>(&raw.metadata, "latency").map_err(|problem| conversion.omitted.push(problem));
-    let instance = raw.metadata.name.as_str().into();
-    let waits =
-        decode::<Option<Vec<ListedWait>>>(&raw.metadata, "waits").map_err(|problem| conversion.omitted.push(problem));
-    let latency = latency.unwrap_or_default().into();
-    let waits = waits.unwrap_or_default().map(Into::into);
-    let directives = decode(&raw.metadata, "directives").map_err(|problem| conversion.omitted.push(problem));
+    let omitted = &mut conversion.omitted;
+    let latency: LatencyReport = decode_or_omit(&raw.metadata, "latency", omitted);
+    let waits: Option<Vec<ListedWait>> = decode_or_omit(&raw.metadata, "waits", omitted);
+    let directives = decode_or_omit(&raw.metadata, "directives", omitted);
     Ok(Object::Ballot(Ballot {
-        instance,
+        instance: raw.metadata.name.as_str().into(),
         parts: parts.into(),
-        latency,
-        waits,
-        directives: directives.unwrap_or_default(),
+        latency: latency.into(),
+        waits: waits.map(Into::into),
+        directives,
     }))
 }
 
+/// Decodes the annotation `name`. An invalid one is reported in `omitted`, and counts as missing.
+fn decode_or_omit<T: DeserializeOwned + Default>(metadata: &RawMeta, name: &str, omitted: &mut Vec<Reason>) -> T {
+    match decode(metadata, name) {
+        Ok(value) => value,
+        Err(problem) => {
+            omitted.push(problem);
+            T::default()
+        }
+    }
+}
+
+/// Decodes the JSON in the annotation `name`. A missing annotation has the default value.
 fn decode<T: DeserializeOwned + Default>(metadata: &RawMeta, name: &str) -> Result<T, Reason> {
     let Some(annotation) = metadata.annotation(name) else { return Ok(T::default()) };
-    let invalid = |message| Reason::Field { path: annotation.path(), message, category: Category::Syntax };
-    if annotation.value.len() > Ballot::MAX_SIZE {
-        return Err(invalid(format!("exceeds the limit of {} bytes", Ballot::MAX_SIZE)));
-    }
-    serde_json::from_str(&annotation.value).map_err(|error| invalid(Reason::syntax(&error.to_string()).to_string()))
+    let decoded = if annotation.value.len() > Ballot::MAX_SIZE {
+        Err(format!("exceeds the limit of {} bytes", Ballot::MAX_SIZE))
+    } else {
+        serde_json::from_str(&annotation.value).map_err(|error| Reason::syntax(&error.to_string()).to_string())
+    };
+    decoded.map_err(|message| Reason::Field { path: annotation.path(), message, category: Category::Syntax })
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Location of a cluster from the topology labels of its nodes. Nodes change often, but their locations
 //! hardly ever do. Only their metadata is therefore listed at long intervals, without a watch.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ impl TopologyCounts {
     /// Returns the region with the most nodes, and all zones. Of equally large regions, the first in
     /// alphabetical order wins.
     fn into_place(self) -> ClusterPlace {
-        let largest = self.regions.iter().max_by(|a, b| a.1.cmp(b.1).then(b.0.cmp(a.0)));
+        let largest = self.regions.iter().max_by_key(|&(region, node_count)| (node_count, Reverse(region)));
         let zones = self.availability_zones.iter().take(MAX_AVAILABILITY_ZONES);
         ClusterPlace {
             region: largest.map(|(region, _)| Region(Arc::from(region.as_str()))),
@@ -90,7 +91,8 @@ pub async fn follow_place(context: &ClusterContext) {
             Ok(place) => {
                 let region = place.region.as_ref().map_or("unknown".to_owned(), |region| region.0.to_string());
                 let zones = place.availability_zones.iter().map(|zone| &*zone.0).collect::<Vec<_>>().join(", ");
-                if context.feed.discovered.set(cluster, place) {
+                let has_changed = context.feed.discovered.set(cluster, place);
+                if has_changed {
                     tracing::info!(%cluster, %region, zones, "location read from nodes");
                 }
             }
@@ -111,11 +113,11 @@ pub async fn fetch_place(api: &ApiClient) -> Result<ClusterPlace, ApiError> {
     let mut topology = TopologyCounts::default();
     let mut token = None;
     for _ in 0..MAX_PAGES {
-        let add = |node: EncodedObject| {
+        let page = api.list_page(nodes, Some(PAGE_SIZE), token, deadline, |node: EncodedObject| {
             topology.add_node(node.bytes());
             Ok(())
-        };
-        let head = api.list_page(nodes, Some(PAGE_SIZE), token, deadline, add).await?;
+        });
+        let head = page.await?;
         if !matches!(head.kind.as_str(), "PartialObjectMetadataList" | "NodeList") {
             return Err(ApiError::unexpected("a list of nodes", &head.kind));
         }

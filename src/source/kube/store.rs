@@ -57,6 +57,7 @@ impl<'a> KindStore<'a> {
         since.is_some_and(|since| since.elapsed() >= self.cluster.connection.api.timing().missing_kind_interval)
     }
 
+    /// Applies `change` to the progress of this kind, if the cluster is served to peers. Only they need it.
     fn record_progress(&self, change: impl FnOnce(&mut KindProgress)) {
         if self.cluster.feed.config.is_shared {
             change(&mut self.status.progress()[self.kind as usize]);
@@ -64,8 +65,10 @@ impl<'a> KindStore<'a> {
     }
 
     fn record_newest_version(&self, object: &EncodedObject) {
-        let version = || object.resource_version().and_then(|text| text.parse().ok()).unwrap_or(0);
-        self.record_progress(|kind| kind.newest_version = kind.newest_version.max(version()));
+        self.record_progress(|progress| {
+            let version = object.resource_version().and_then(|text| text.parse().ok()).unwrap_or(0);
+            progress.newest_version = progress.newest_version.max(version);
+        });
     }
 
     /// Returns the names of the cluster and the kind for log messages.
@@ -132,12 +135,12 @@ impl ReflectorStore for KindStore<'_> {
         let malformed = keep.len();
         self.status.conditions().replace(self.kind, &mut conditions);
         let newest = versions.iter().filter_map(|text| text.parse().ok()).max();
-        self.record_progress(|kind| kind.newest_version = newest.unwrap_or(0));
+        self.record_progress(|progress| progress.newest_version = newest.unwrap_or(0));
         self.cluster.send(Update::Reset { kind: self.kind, objects, keep }).await;
         self.was_listed.store(true, Ordering::Relaxed);
         self.track_removal(false);
         self.status.set_missing(self.kind, false);
-        self.record_progress(|kind| kind.lists += 1);
+        self.record_progress(|progress| progress.lists += 1);
         if is_resync {
             let (cluster, kind) = self.names();
             info!(%cluster, %kind, objects = count, malformed, "listed");
@@ -166,7 +169,7 @@ impl ReflectorStore for KindStore<'_> {
         let (cluster, kind) = self.names();
         let reason = error.reason().label();
         let text = error.to_string();
-        self.record_progress(|kind| kind.error = Some(error.reason()));
+        self.record_progress(|progress| progress.error = Some(error.reason()));
         // A list follows these two errors, and shows whether the kind is readable.
         let is_unreadable = !matches!(error.reason(), ErrorReason::Gone | ErrorReason::Silent);
         self.status.set_unreadable(self.kind, is_unreadable && self.kind.spec().requirement == Requirement::Always);
@@ -188,7 +191,7 @@ impl ReflectorStore for KindStore<'_> {
     }
 
     fn report_recovery(&self) {
-        self.record_progress(|kind| kind.error = None);
+        self.record_progress(|progress| progress.error = None);
         self.status.set_unreadable(self.kind, false);
         self.status.conditions().set_error(self.kind.plural(), None);
         if !self.logs_quietly() {
@@ -215,9 +218,10 @@ impl ReflectorStore for KindStore<'_> {
         // A proxy without a backend answers every request with status 404, also the one for the identity.
         let is_not_found = was_listed && is_acceptable && !is_forbidden && self.confirm_identity().await.is_ok();
         let is_removed = self.track_removal(is_not_found);
-        if !is_acceptable || was_listed && !is_removed {
+        if !is_acceptable || (was_listed && !is_removed) {
             return false;
         }
+
         self.status.conditions().set_error(self.kind.plural(), None);
         let was_missing = self.status.is_missing(self.kind);
         if !was_missing || is_forbidden != self.status.is_forbidden(self.kind) {
@@ -228,12 +232,15 @@ impl ReflectorStore for KindStore<'_> {
             }
             self.log_absence(error);
         }
-        if self.is_list_expected.swap(false, Ordering::Relaxed) || !was_missing {
+        let is_list_expected = self.is_list_expected.swap(false, Ordering::Relaxed);
+        if is_list_expected || !was_missing {
             self.status.conditions().replace(self.kind, &mut Conditions::default());
             self.cluster.send(Update::Reset { kind: self.kind, objects: Vec::new(), keep: Vec::new() }).await;
         }
         // One status 404 must not delete the objects that peers have from another replica.
-        self.record_progress(|kind| kind.lists += u64::from(was_missing && !is_forbidden));
+        if was_missing && !is_forbidden {
+            self.record_progress(|progress| progress.lists += 1);
+        }
         true
     }
 

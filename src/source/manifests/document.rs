@@ -43,9 +43,10 @@ pub struct DocumentError {
 /// Splits a file into its documents. Everything after the first error in a JSON file belongs to the last
 /// document, because JSON has no marker at which parsing could resume.
 pub fn split(text: &str, syntax: Syntax) -> Vec<ManifestDocument<'_>> {
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     match syntax {
-        Syntax::Yaml => split_yaml(text.strip_prefix('\u{feff}').unwrap_or(text)),
-        Syntax::Json => split_json(text.strip_prefix('\u{feff}').unwrap_or(text)),
+        Syntax::Yaml => split_yaml(text),
+        Syntax::Json => split_json(text),
     }
 }
 
@@ -76,7 +77,9 @@ impl ManifestDocument<'_> {
         let _ = serde_saphyr::with_deserializer_from_str_with_options(self.text, options(), |deserializer| {
             LineFinder { wanted, found: found_ref }.deserialize(deserializer)
         });
-        found.values_mut().for_each(|line| *line = self.file_line(*line));
+        for line in found.values_mut() {
+            *line = self.file_line(*line);
+        }
         found
     }
 
@@ -89,28 +92,32 @@ impl ManifestDocument<'_> {
 /// markers even inside scalars (YAML 1.2 section 9.1.2), so this needs no parser.
 fn split_yaml(text: &str) -> Vec<ManifestDocument<'_>> {
     let mut documents = Vec::new();
-    let mut add = |line: u64, text| {
-        // Comments and directives alone, without a marker, are no document.
-        if !is_blank(text) {
-            documents.push(ManifestDocument { number: documents.len() as u32 + 1, line, text, syntax: Syntax::Yaml });
-        }
-    };
     let mut start = 0;
     let mut start_line = 1;
-    let mut at = 0;
-    for (i, line) in text.split_inclusive('\n').enumerate() {
-        let number = i as u64 + 1;
+    let mut offset = 0;
+    for (line_number, line) in (1..).zip(text.split_inclusive('\n')) {
         if is_marker(line, "---") {
-            add(start_line, &text[start..at]);
-            (start, start_line) = (at, number);
+            // This marker belongs to the document that it starts.
+            push_yaml(&mut documents, start_line, &text[start..offset]);
+            start = offset;
+            start_line = line_number;
         } else if is_marker(line, "...") {
-            add(start_line, &text[start..at]);
-            (start, start_line) = (at + line.len(), number + 1);
+            push_yaml(&mut documents, start_line, &text[start..offset]);
+            start = offset + line.len();
+            start_line = line_number + 1;
         }
-        at += line.len();
+        offset += line.len();
     }
-    add(start_line, &text[start..]);
+    push_yaml(&mut documents, start_line, &text[start..]);
     documents
+}
+
+/// Appends the YAML document `text`, which begins at `line` of its file.
+fn push_yaml<'a>(documents: &mut Vec<ManifestDocument<'a>>, line: u64, text: &'a str) {
+    // Comments and directives alone, without a marker, are no document.
+    if !is_blank(text) {
+        documents.push(ManifestDocument { number: documents.len() as u32 + 1, line, text, syntax: Syntax::Yaml });
+    }
 }
 
 fn is_marker(line: &str, marker: &str) -> bool {
@@ -127,8 +134,8 @@ fn split_json(text: &str) -> Vec<ManifestDocument<'_>> {
     let mut start = 0;
     let mut line = 1;
     loop {
-        let good = matches!(values.next(), Some(Ok(_)));
-        let end = if good { values.byte_offset() } else { text.len() };
+        let is_valid = matches!(values.next(), Some(Ok(_)));
+        let end = if is_valid { values.byte_offset() } else { text.len() };
         let piece = &text[start..end];
         if !piece.trim().is_empty() {
             documents.push(ManifestDocument {
@@ -138,10 +145,10 @@ fn split_json(text: &str) -> Vec<ManifestDocument<'_>> {
                 syntax: Syntax::Json,
             });
         }
-        if !good {
+        if !is_valid {
             return documents;
         }
-        line += piece.bytes().filter(|b| *b == b'\n').count() as u64;
+        line += piece.bytes().filter(|byte| *byte == b'\n').count() as u64;
         start = end;
     }
 }

@@ -139,7 +139,6 @@ impl ManifestSource {
     /// Logs and counts each problem when it appears, and logs when it is resolved.
     fn report(&mut self, problems: &[LocatedProblem], more_problems: u64) {
         let cluster = &self.feed.config.name;
-        let without_line = |problem: &LocatedProblem| LocatedProblem { line: None, ..problem.clone() };
         let current: BTreeSet<LocatedProblem> = problems.iter().map(without_line).collect();
         let new = problems.iter().filter(|problem| !self.reported.contains(&without_line(problem)));
         let mut count = 0;
@@ -154,6 +153,7 @@ impl ManifestSource {
         if count > 0 && unlogged > 0 {
             warn!(cluster = %cluster, path = %self.directory.display(), unlogged, "further manifest problems");
         }
+
         // While the directory cannot be listed, it is unknown whether the problems of its files still exist.
         if !self.missing {
             for problem in self.reported.difference(&current).take(MAX_LOGGED) {
@@ -164,6 +164,11 @@ impl ManifestSource {
         }
         self.reported.extend(current);
     }
+}
+
+/// Returns `problem` in the form in which it is compared with earlier ones. An edit further up in its file changes the line.
+fn without_line(problem: &LocatedProblem) -> LocatedProblem {
+    LocatedProblem { line: None, ..problem.clone() }
 }
 
 /// Runs file system work on a thread where it may block.

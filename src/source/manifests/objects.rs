@@ -52,10 +52,9 @@ impl DocumentReader<'_, '_> {
         let kind = match self.classify(&value, item_kind, path) {
             Some(ManifestType::Object(kind)) => kind,
             Some(manifest_type @ (ManifestType::List(_) | ManifestType::Other | ManifestType::Unknown)) => {
-                let text = |field: &str| value.get(field).and_then(Value::as_str).unwrap_or_default();
                 let problem = Reason::UnknownKind {
-                    api_version: clip(text("apiVersion"), MAX_VALUE_LENGTH),
-                    kind: clip(text("kind"), MAX_VALUE_LENGTH),
+                    api_version: clip(value["apiVersion"].as_str().unwrap_or_default(), MAX_VALUE_LENGTH),
+                    kind: clip(value["kind"].as_str().unwrap_or_default(), MAX_VALUE_LENGTH),
                 };
                 return match manifest_type {
                     ManifestType::Unknown => self.report_unidentified(problem),
@@ -76,6 +75,7 @@ impl DocumentReader<'_, '_> {
         self.store(kind, converted, digest(&value), path);
     }
 
+    /// Adds the object at `path` to the contents of the directory, or reports why it is not used.
     fn store(&mut self, kind: ObjectKind, converted: Converted, digest: NonZeroU64, path: &str) {
         // The first definition of an object counts.
         if converted.key().is_some_and(|key| !self.reader.seen.contains_key(&(kind, key))) {
@@ -153,20 +153,21 @@ impl DocumentReader<'_, '_> {
         if let (Some(kind), None, None) = (item_kind, value.get("apiVersion"), value.get("kind")) {
             return Some(ManifestType::Object(kind));
         }
-        let mut text = |field: &str| match value.get(field) {
-            Some(Value::String(text)) => Some(text.as_str()),
-            other => {
-                let message = expected("a string", other.unwrap_or(&Value::Null));
-                self.report_unidentified(Reason::wrong_type(field, &message).within(path));
-                None
-            }
-        };
-        let api_version = text("apiVersion")?;
-        let kind = text("kind")?;
+        let api_version = self.required_text(value, "apiVersion", path)?;
+        let kind = self.required_text(value, "kind", path)?;
         let labels = value.pointer("/metadata/labels").and_then(Value::as_object);
         Some(manifest_type(api_version, kind, self.reader.cluster.hosts, |label| {
             labels.is_some_and(|labels| labels.contains_key(label))
         }))
+    }
+
+    /// Returns the string in a `field` of the object at `path`. Reports any other value, and returns `None` for it.
+    fn required_text<'v>(&mut self, object: &'v Value, field: &str, path: &str) -> Option<&'v str> {
+        let value = &object[field];
+        if !value.is_string() {
+            self.report_unidentified(Reason::wrong_type(field, &expected("a string", value)).within(path));
+        }
+        value.as_str()
     }
 
     /// Reports a problem of an object that cannot be identified.
@@ -188,20 +189,21 @@ impl DocumentReader<'_, '_> {
 
 /// Sets missing status conditions, such as `Accepted`, to true, because no controller writes them for manifests.
 fn assume_missing_conditions(object: &mut Object) {
-    let assume = |condition: &mut Condition| {
-        if *condition == Condition::Missing {
-            *condition = Condition::True;
-        }
-    };
     if let Object::Gateway(gateway) = object
         && !matches!(gateway.accepted, Condition::False(_))
     {
-        assume(&mut gateway.programmed);
+        assume_true(&mut gateway.programmed);
     } else if let Object::Route(route) = object {
         for parent in &mut route.parents {
-            assume(&mut parent.accepted);
-            assume(&mut parent.resolved_refs);
+            assume_true(&mut parent.accepted);
+            assume_true(&mut parent.resolved_refs);
         }
+    }
+}
+
+fn assume_true(condition: &mut Condition) {
+    if *condition == Condition::Missing {
+        *condition = Condition::True;
     }
 }
 

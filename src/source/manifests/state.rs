@@ -77,12 +77,13 @@ impl DirectoryState {
             problems: contents.problems,
             more_problems: contents.more_problems,
         };
-        let list = |kind| {
+        let mut lists = Vec::new();
+        for kind in cluster.kinds() {
             let invalid = served(&self.files, kind).filter(|definition| definition.digest.is_none());
             let keep = invalid.map(|definition| definition.key.clone()).collect();
-            Update::Reset { kind, objects: contents.objects.remove(&kind).unwrap_or_default(), keep }
-        };
-        cluster.kinds().into_iter().map(list).collect()
+            lists.push(Update::Reset { kind, objects: contents.objects.remove(&kind).unwrap_or_default(), keep });
+        }
+        lists
     }
 
     /// Reads the files that have changed since the last reading, and stores the result.
@@ -91,27 +92,38 @@ impl DirectoryState {
             Ok(listing) if listing.too_many == self.has_too_many_files => listing.names,
             Ok(_) | Err(_) => return Rescan::ReadAll,
         };
+
+        // Files that were deleted or changed move to `old`. All files that are then unknown are read.
         let now = SystemTime::now();
         let mut next = self.clone();
-        let is_outdated = |name: &OsString, (version, _): &mut (FileVersion, _)| {
-            !names.contains(name) || !version.is_current(&directory.join(name), now)
-        };
-        let old: Files = next.files.extract_if(.., is_outdated).collect();
+        let old: Files = next
+            .files
+            .extract_if(.., |name, (version, _)| {
+                !names.contains(name) || !version.is_current(&directory.join(name), now)
+            })
+            .collect();
         let mut reader = DirectoryReader::new(directory, cluster, limits);
-        names.iter().filter(|name| !next.files.contains_key(*name)).for_each(|name| reader.read_file(name));
+        for name in &names {
+            if !next.files.contains_key(name) {
+                reader.read_file(name);
+            }
+        }
         let mut contents = reader.contents;
         if old.is_empty() && contents.files.is_empty() {
             *self = next;
             return Rescan::Unchanged;
         }
+
         let new = self.with_last_valid(contents.files);
         let affected: BTreeSet<_> = objects_of(&old).chain(objects_of(&new)).flat_map(FileObjects::ids).collect();
         next.replace_problems(&old, contents.problems, contents.more_problems);
+        // Problems that were only counted could now be listed, but only their files have their texts.
         let has_room_for_problems = next.more_problems > 0 && next.problems.len() < MAX_PROBLEMS;
         let has_duplicates = objects_of(&next.files).any(|file| file.contains_any(&affected));
         if !contents.consistent || has_room_for_problems || has_duplicates {
             return Rescan::ReadAll;
         }
+
         next.files.extend(new.clone());
         let mut updates = Vec::new();
         let kinds: BTreeSet<ObjectKind> = affected.iter().map(|(kind, _)| *kind).collect();
@@ -138,21 +150,32 @@ impl DirectoryState {
         let mut valid = HashSet::new();
         if files.values().any(|(_, file)| file.incomplete) {
             let served = files.values().flat_map(|(_, file)| &file.served);
-            valid.extend(served.filter(|own| own.digest.is_some()).map(|own| (own.kind, own.key.clone())));
+            valid.extend(
+                served
+                    .filter(|definition| definition.digest.is_some())
+                    .map(|definition| (definition.kind, definition.key.clone())),
+            );
         }
-        let complete = |(name, (version, mut file)): (OsString, (FileVersion, FileObjects))| {
-            if let Some((_, previous)) = self.files.get(&name).filter(|_| file.incomplete) {
-                let missing = previous.served.iter().filter(|own| !valid.contains(&(own.kind, own.key.clone())));
-                file.served.extend(missing.map(|own| Definition { digest: None, ..own.clone() }));
+
+        let mut completed = Files::new();
+        for (name, (version, mut file)) in files {
+            if file.incomplete
+                && let Some((_, previous)) = self.files.get(&name)
+            {
+                let missing = previous
+                    .served
+                    .iter()
+                    .filter(|definition| !valid.contains(&(definition.kind, definition.key.clone())));
+                file.served.extend(missing.map(|definition| Definition { digest: None, ..definition.clone() }));
             }
             for list in [&mut file.served, &mut file.unused] {
                 list.sort_unstable();
                 list.dedup();
                 list.shrink_to_fit();
             }
-            (name, (version, Arc::new(file)))
-        };
-        files.into_iter().map(complete).collect()
+            completed.insert(name, (version, Arc::new(file)));
+        }
+        completed
     }
 
     /// Replaces the problems of the files `old` with the `new` ones, and with `more` that were only counted.
@@ -161,7 +184,7 @@ impl DirectoryState {
         let total = (self.problems.len() + new.len()) as u64 + self.more_problems + more - obsolete;
         self.problems.retain(|problem| problem.file.file_name().is_none_or(|name| !old.contains_key(name)));
         self.problems.extend(new);
-        self.problems.sort_by(|a, b| a.file.cmp(&b.file));
+        self.problems.sort_by(|first, second| first.file.cmp(&second.file));
         self.problems.truncate(MAX_PROBLEMS);
         self.more_problems = total - self.problems.len() as u64;
     }
@@ -178,8 +201,8 @@ struct KindChanges {
 impl KindChanges {
     /// Compares the files. `objects` are the valid objects of this kind in the files `new`.
     fn new(kind: ObjectKind, old: &Files, new: &Files, mut objects: Vec<Object>) -> KindChanges {
-        let [old, new]: [HashMap<_, _>; 2] =
-            [old, new].map(|files| served(files, kind).map(|own| (&own.key, own.digest)).collect());
+        let old = digests(old, kind);
+        let new = digests(new, kind);
         objects.retain(|object| {
             let key = object.key();
             old.get(&key) != new.get(&key)
@@ -194,7 +217,11 @@ impl KindChanges {
         // The index holds back a mass loss completely only if it arrives as one list.
         if applied.len() + deleted.len() > (count / 2).max(1) {
             let listed: HashSet<ObjectKey> = applied.iter().map(Object::key).collect();
-            let keep = served(files, kind).map(|own| &own.key).filter(|key| !listed.contains(key)).cloned().collect();
+            let keep = served(files, kind)
+                .map(|definition| &definition.key)
+                .filter(|key| !listed.contains(key))
+                .cloned()
+                .collect();
             return vec![Update::Reset { kind, objects: applied, keep }];
         }
         // Deletions come last, so that a host name stays while its route is renamed.
@@ -205,7 +232,7 @@ impl KindChanges {
 impl FileObjects {
     /// Returns kind and key of all objects.
     pub fn ids(&self) -> impl Iterator<Item = (ObjectKind, &ObjectKey)> {
-        self.served.iter().chain(&self.unused).map(|own| (own.kind, &own.key))
+        self.served.iter().chain(&self.unused).map(|definition| (definition.kind, &definition.key))
     }
 
     /// Reports whether the file contains one of these objects. The time depends on the smaller of the two sets.
@@ -214,12 +241,16 @@ impl FileObjects {
             return self.ids().any(|id| ids.contains(&id));
         }
         let lists = [&self.served, &self.unused];
-        ids.iter().any(|id| lists.iter().any(|list| list.binary_search_by(|own| (own.kind, &own.key).cmp(id)).is_ok()))
+        ids.iter().any(|id| {
+            lists
+                .iter()
+                .any(|list| list.binary_search_by(|definition| (definition.kind, &definition.key).cmp(id)).is_ok())
+        })
     }
 
     fn served_of(&self, kind: ObjectKind) -> &[Definition] {
-        let rest = &self.served[self.served.partition_point(|own| own.kind < kind)..];
-        &rest[..rest.partition_point(|own| own.kind == kind)]
+        let rest = &self.served[self.served.partition_point(|definition| definition.kind < kind)..];
+        &rest[..rest.partition_point(|definition| definition.kind == kind)]
     }
 }
 
@@ -229,4 +260,9 @@ fn objects_of(files: &Files) -> impl Iterator<Item = &FileObjects> {
 
 fn served(files: &Files, kind: ObjectKind) -> impl Iterator<Item = &Definition> {
     objects_of(files).flat_map(move |file| file.served_of(kind))
+}
+
+/// Returns the digest of each served object of `kind`.
+fn digests(files: &Files, kind: ObjectKind) -> HashMap<&ObjectKey, Option<NonZeroU64>> {
+    served(files, kind).map(|definition| (&definition.key, definition.digest)).collect()
 }

@@ -25,12 +25,11 @@ pub(super) fn manifest_type(
     if (api_version, name) == ("v1", "List") {
         return ManifestType::List(None);
     }
-    // Only API servers hold votes and ACME challenges. Other groups may have kinds with the same names, such as Knative's Service.
-    let is_used =
-        |kind: &ObjectKind| !kind.is_vote() && *kind != ObjectKind::AcmeUpdates && (hosts || !kind.is_for_hosts());
-    let is_candidate = |kind: &ObjectKind| is_used(kind) && kind.spec().group.versions.contains(&api_version);
-    let candidates = || ObjectKind::ALL.into_iter().filter(is_candidate);
-    for kind in candidates() {
+    // Other groups may have kinds with the same names, such as Knative's Service.
+    let mut candidates = ObjectKind::ALL
+        .into_iter()
+        .filter(|kind| is_read_from_manifests(*kind, hosts) && kind.spec().group.versions.contains(&api_version));
+    for kind in candidates.clone() {
         let marker = match kind.spec().selector {
             KindSelector::Marker(label) => Some(label),
             KindSelector::All | KindSelector::Prefilter(_) => None,
@@ -41,8 +40,13 @@ pub(super) fn manifest_type(
             Some(_) | None => {}
         }
     }
-    let is_unknown = candidates().any(|kind| !kind.spec().group.other_kinds.contains(&name));
+    let is_unknown = candidates.any(|kind| !kind.spec().group.other_kinds.contains(&name));
     if is_unknown { ManifestType::Unknown } else { ManifestType::Other }
+}
+
+/// Reports whether manifests can provide objects of `kind`. Only API servers hold votes and ACME challenges.
+fn is_read_from_manifests(kind: ObjectKind, hosts: bool) -> bool {
+    !kind.is_vote() && kind != ObjectKind::AcmeUpdates && (hosts || !kind.is_for_hosts())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Connection to a peer, with its one request.
 
+use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -52,12 +53,19 @@ impl PeerClient {
         let socket = within(MAX_SILENCE, "the TLS handshake", self.authenticate(socket)).await??;
         let response = within(MAX_CATCH_UP + MAX_SILENCE, "the response", self.request(socket, versions)).await?;
         // In TLS 1.3, the client's handshake ends before the server has checked its key.
-        let (status, mut stream) = response.map_err(|error| {
-            let PeerIdentity { cluster, key } = &self.identity;
-            let text =
-                format!("it rejects this instance's key {}; add that to `peer.keys` of {cluster} there", key.public);
-            if is_own_key_rejected(&error) { LinkError::new(ErrorReason::Unauthorized, text) } else { lost(error) }
-        })?;
+        let (status, mut stream) = match response {
+            Ok(response) => response,
+            Err(error) if is_own_key_rejected(&error) => {
+                let PeerIdentity { cluster, key } = &self.identity;
+                let text = format!(
+                    "it rejects this instance's key {}; add that to `peer.keys` of {cluster} there",
+                    key.public
+                );
+                return Err(LinkError::new(ErrorReason::Unauthorized, text));
+            }
+            Err(error) => return Err(lost(error)),
+        };
+
         let reason = match status {
             200 => return Ok(stream),
             403 => ErrorReason::Identity,
@@ -70,36 +78,31 @@ impl PeerClient {
     }
 
     async fn connect(&self) -> Result<TcpStream, LinkError> {
-        let connect = async {
-            let attempt = |(n, address)| {
-                Box::pin(async move {
-                    sleep(ATTEMPT_DELAY * n).await;
-                    TcpStream::connect(address).await
-                })
-            };
-            let attempts = Vec::from_iter((0_u32..).zip(lookup_host(&self.link.address).await?).map(attempt));
-            if attempts.is_empty() {
-                return Err(std::io::Error::other("the name has no address"));
-            }
-            let (socket, _) = futures::future::select_ok(attempts).await?;
-            socket.set_nodelay(true).map(|()| socket)
-        };
-        connect.await.map_err(|error| LinkError::new(ErrorReason::Connect, format!("connection failed: {error}")))
+        let result = connect_to_any(&self.link.address).await;
+        result.map_err(|error| LinkError::new(ErrorReason::Connect, format!("connection failed: {error}")))
     }
 
+    /// Performs the TLS handshake, in which the peer must prove that it has one of its configured keys.
     async fn authenticate(&self, socket: TcpStream) -> Result<TlsStream<TcpStream>, LinkError> {
-        let failed = |text| LinkError::new(ErrorReason::Tls, text);
-        let name = ServerName::try_from(self.link.host().to_owned()).map_err(|error| failed(error.to_string()))?;
+        let name = ServerName::try_from(self.link.host().to_owned())
+            .map_err(|error| LinkError::new(ErrorReason::Tls, error.to_string()))?;
         let keys = PinnedKeys::new(self.link.keys.clone());
-        keys.connector(&self.identity.key).connect(name, socket).await.map_err(|error| match keys.rejected() {
-            Some(key) => failed(format!("its key {key:.60} is not in `peer.keys` of {}", self.cluster)),
-            None if error.kind() == std::io::ErrorKind::InvalidData => {
-                failed(format!("TLS error: {error}; check the address, and that no proxy ends TLS"))
-            }
-            None => lost(error),
-        })
+        let error = match keys.connector(&self.identity.key).connect(name, socket).await {
+            Ok(socket) => return Ok(socket),
+            Err(error) => error,
+        };
+        let text = if let Some(key) = keys.rejected() {
+            format!("its key {key:.60} is not in `peer.keys` of {}", self.cluster)
+        } else if error.kind() == io::ErrorKind::InvalidData {
+            format!("TLS error: {error}; check the address, and that no proxy ends TLS")
+        } else {
+            return Err(lost(error));
+        };
+        Err(LinkError::new(ErrorReason::Tls, text))
     }
 
+    /// Starts HTTP/2 on `socket`, and requests data that is at least as new as `versions`. Returns the status and the body
+    /// of the response.
     async fn request(
         &self,
         socket: TlsStream<TcpStream>,
@@ -134,6 +137,7 @@ impl PeerStream {
         }
     }
 
+    /// Waits for the next piece of the body, and permits the peer to send as much again.
     async fn next_data(&mut self) -> Result<Bytes, LinkError> {
         let data = within(MAX_SILENCE, "a heartbeat", self.body.data()).await?;
         let data = data.ok_or_else(|| LinkError::new(ErrorReason::Gone, "it has ended the stream"))?.map_err(lost)?;
@@ -142,6 +146,24 @@ impl PeerStream {
     }
 }
 
+/// Connects to `HOST:PORT`. The attempts for the host's addresses start one after the other, and the first success wins.
+async fn connect_to_any(host_and_port: &str) -> io::Result<TcpStream> {
+    let mut attempts = Vec::new();
+    for (position, address) in (0_u32..).zip(lookup_host(host_and_port).await?) {
+        attempts.push(Box::pin(async move {
+            sleep(ATTEMPT_DELAY * position).await;
+            TcpStream::connect(address).await
+        }));
+    }
+    if attempts.is_empty() {
+        return Err(io::Error::other("the name has no address"));
+    }
+    let (socket, _) = futures::future::select_ok(attempts).await?;
+    socket.set_nodelay(true)?;
+    Ok(socket)
+}
+
+/// Runs `work` for at most `limit`. `subject` names the awaited event in the error.
 async fn within<T>(limit: Duration, subject: &str, work: impl Future<Output = T>) -> Result<T, LinkError> {
     timeout(limit, work)
         .await

@@ -64,9 +64,15 @@ impl<'a> StreamDecoder<'a> {
     /// Forgets the previous stream. Returns the versions for the next request.
     pub fn start_stream(&mut self) -> KindVersions {
         self.stream = StreamState::default();
-        let versions = self.feed.status.sync_point().resource_versions.into_iter();
-        let versions = versions.filter(|((_, namespace), _)| namespace.is_none());
-        versions.filter_map(|((kind, _), text)| Some((kind.label().to_owned(), text.parse().ok()?))).collect()
+        let mut versions = KindVersions::new();
+        for ((kind, namespace), text) in self.feed.status.sync_point().resource_versions {
+            if namespace.is_none()
+                && let Ok(version) = text.parse()
+            {
+                versions.insert(kind.label().to_owned(), version);
+            }
+        }
+        versions
     }
 
     /// Reports whether the first lists of the current stream are complete.
@@ -87,36 +93,29 @@ impl<'a> StreamDecoder<'a> {
 
     fn apply(&mut self, line: StreamLine, updates: &mut Vec<Update>) -> Result<(), LinkError> {
         let Feed { config, status, .. } = self.feed;
-        let read_kind = |label: &str| ObjectKind::from_label(label).filter(|kind| kind.is_read_from(config));
         match line {
             StreamLine::Cluster(facts) => self.identify(facts)?,
             _ if !self.stream.is_identified => {
                 return Err(LinkError::invalid("the first line does not name the cluster"));
             }
             StreamLine::Versions(versions) => {
-                for (kind, version) in
-                    versions.iter().filter_map(|(label, version)| read_kind(label).zip(Some(version)))
-                {
-                    status.set_resource_version(kind, None, &version.to_string());
+                for (label, version) in versions {
+                    if let Some(kind) = self.wanted_kind(&label) {
+                        status.set_resource_version(kind, None, &version.to_string());
+                    }
                 }
             }
-            StreamLine::Lists(states) => {
-                // An older version of Signpost does not know all kinds.
-                let default = (!self.stream.is_listed).then_some(KindState::NotRead);
-                let list = |kind: ObjectKind| {
-                    Some((kind, (states.get(kind.label()).copied().or(default)?, KindList::default())))
-                };
-                self.stream.lists = config.kinds().into_iter().filter_map(list).collect();
-            }
+            StreamLine::Lists(states) => self.start_lists(&states),
             StreamLine::Listed {} => self.finish_lists(updates)?,
             StreamLine::Put { kind, key, object } => {
-                if let Some(kind) = read_kind(&kind) {
+                if let Some(kind) = self.wanted_kind(&kind) {
                     let line = object.as_ref().map(|json| json.get());
-                    updates.extend(self.receive(kind, convert::from_reduced(kind, checked(key)?, line, config)));
+                    let converted = convert::from_reduced(kind, checked(key)?, line, config);
+                    updates.extend(self.receive(kind, converted));
                 }
             }
             StreamLine::Delete { kind, key } => {
-                if let Some(kind) = read_kind(&kind) {
+                if let Some(kind) = self.wanted_kind(&kind) {
                     updates.extend(self.receive(kind, Converted::Ignored(checked(key)?)));
                 }
             }
@@ -130,24 +129,46 @@ impl<'a> StreamDecoder<'a> {
         Ok(())
     }
 
+    /// Returns the kind with this `label`, unless it is unknown or the configuration does not need it.
+    fn wanted_kind(&self, label: &str) -> Option<ObjectKind> {
+        ObjectKind::from_label(label).filter(|kind| kind.is_read_from(&self.feed.config))
+    }
+
+    /// Opens an empty list for each needed kind in `states`, which has the results of the sender's lists.
+    fn start_lists(&mut self, states: &BTreeMap<String, KindState>) {
+        self.stream.lists.clear();
+        for kind in self.feed.config.kinds() {
+            let state = match states.get(kind.label()) {
+                Some(state) => *state,
+                // Later lists only have the kinds whose state has changed.
+                None if self.stream.is_listed => continue,
+                // An older version of Signpost does not know all kinds.
+                None => KindState::NotRead,
+            };
+            self.stream.lists.insert(kind, (state, KindList::default()));
+        }
+    }
+
     /// Checks the name and the UID of the cluster, and applies its other facts.
     ///
     /// The UID is not compared with those of other clusters. Each peer knows them all, and could lock out their owners.
     fn identify(&mut self, facts: ClusterFacts) -> Result<(), LinkError> {
         let Feed { config, status, discovered, .. } = self.feed;
-        let refused = |text| Err(LinkError::new(ErrorReason::Identity, text));
         if facts.name != config.name {
-            return refused(format!("it sends the cluster {}, but its key belongs to {}", facts.name, config.name));
+            let text = format!("it sends the cluster {}, but its key belongs to {}", facts.name, config.name);
+            return Err(LinkError::new(ErrorReason::Identity, text));
         }
         if let Some(uid) = facts.uid.as_deref().map(shorten) {
             if let Some(known) = status.cluster_uid().filter(|known| *known != uid) {
-                return refused(format!(
+                let text = format!(
                     "it runs in another cluster (UID {uid}, expected {known}); to accept that, change the cluster's entry \
                      and reload, or delete its snapshot and restart"
-                ));
+                );
+                return Err(LinkError::new(ErrorReason::Identity, text));
             }
             status.set_cluster_uid(&uid);
         }
+
         let zones = facts.availability_zones.iter().take(MAX_AVAILABILITY_ZONES).filter_map(|zone| topology(zone).ok());
         let availability_zones = Vec::from_iter(zones.map(AvailabilityZone));
         let region = facts.region.and_then(|region| topology(&region).ok()).map(Region);
@@ -168,53 +189,65 @@ impl<'a> StreamDecoder<'a> {
             Some((_, list)) => list.add(kind, converted),
             None => {
                 self.feed.status.conditions().update(kind, &converted);
-                self.filled_kinds.extend(matches!(converted, Converted::Object { .. }).then_some(kind));
+                if matches!(converted, Converted::Object { .. }) {
+                    self.filled_kinds.insert(kind);
+                }
                 return converted.into_update(kind);
             }
         }
         None
     }
 
-    /// Appends the updates for the open lists. One that is not complete only lets a cluster without objects of its kind sync.
+    /// Appends the updates for the open lists.
+    ///
+    /// If the sender could not list a kind, the index keeps its objects of that kind. If it has none, the kind counts as
+    /// empty, so that the cluster can sync.
     fn finish_lists(&mut self, updates: &mut Vec<Update>) -> Result<(), LinkError> {
-        let mut lists = std::mem::take(&mut self.stream.lists);
-        let has_kept_services = self.keeps_services();
-        lists.retain(|&kind, (state, _)| {
-            self.report_state(kind, *state);
-            let is_kept = !state.is_complete() && self.filled_kinds.contains(&kind);
-            if is_kept {
-                self.stream.kept_kinds.insert(kind)
-            } else {
-                self.stream.kept_kinds.remove(&kind)
-            };
-            !is_kept && *state != KindState::Failed
-        });
-        for (kind, (_, KindList { objects, keep, mut conditions })) in lists {
+        let kept_services_before = self.keeps_services();
+        let mut usable_lists = Vec::new();
+        for (kind, (state, list)) in std::mem::take(&mut self.stream.lists) {
+            self.report_state(kind, state);
+            if !state.is_complete() && self.filled_kinds.contains(&kind) {
+                self.stream.kept_kinds.insert(kind);
+                continue;
+            }
+            self.stream.kept_kinds.remove(&kind);
+            if state != KindState::Failed {
+                usable_lists.push((kind, list));
+            }
+        }
+
+        for (kind, KindList { objects, keep, mut conditions }) in usable_lists {
             self.feed.status.count_list();
             self.feed.status.conditions().replace(kind, &mut conditions);
             let is_empty = objects.is_empty() && keep.is_empty();
             if ObjectKind::CORE.contains(&kind) && self.keeps_services() {
+                // The list may lack Services that kept objects need, so it deletes nothing.
                 updates.extend(objects.into_iter().map(Update::Apply));
             } else {
                 self.filled_kinds.remove(&kind);
                 updates.push(Update::Reset { kind, objects, keep });
             }
-            self.filled_kinds.extend((!is_empty).then_some(kind));
+            if !is_empty {
+                self.filled_kinds.insert(kind);
+            }
         }
         self.stream.is_listed = true;
-        match has_kept_services && !self.keeps_services() {
-            true => Err(LinkError::new(ErrorReason::Gone, "requesting the complete list of Services")),
-            false => Ok(()),
+
+        // Some of the kept Services may be gone. Only the lists of a new stream can show which.
+        if kept_services_before && !self.keeps_services() {
+            return Err(LinkError::new(ErrorReason::Gone, "requesting the complete list of Services"));
         }
+        Ok(())
     }
 
     /// Reports whether the sender's list may lack Services, because it does not know the objects that need them.
     fn keeps_services(&self) -> bool {
-        let names_services =
-            |kind: &ObjectKind| kind.spec().requirement == Requirement::Hosts || *kind == ObjectKind::ServiceExport;
-        self.stream.kept_kinds.iter().any(names_services)
+        let mut kept_kinds = self.stream.kept_kinds.iter();
+        kept_kinds.any(|kind| kind.spec().requirement == Requirement::Hosts || *kind == ObjectKind::ServiceExport)
     }
 
+    /// Records the result of the sender's list of `kind` in the status, and logs a problem once per stream.
     fn report_state(&mut self, kind: ObjectKind, state: KindState) {
         let Feed { config, status, .. } = self.feed;
         let problem = match state {
@@ -224,8 +257,11 @@ impl<'a> StreamDecoder<'a> {
         };
         // The cluster of another team has no TSIG secrets, and therefore no updates.
         let is_optional = kind.spec().requirement == Requirement::Optional || kind == ObjectKind::AcmeUpdates;
-        let shown = problem.filter(|_| !is_optional || state == KindState::Failed || self.filled_kinds.contains(&kind));
-        if let Some(error) = shown.filter(|_| self.stream.logged_kinds.insert(kind)) {
+        let matters = !is_optional || state == KindState::Failed || self.filled_kinds.contains(&kind);
+        let shown = problem.filter(|_| matters);
+        if let Some(error) = shown
+            && self.stream.logged_kinds.insert(kind)
+        {
             warn!(cluster = %config.name, kind = kind.plural(), error, "list not available, keeping the last objects");
         }
         status.conditions().set_error(kind.plural(), shown.map(str::to_owned));
@@ -236,6 +272,7 @@ impl<'a> StreamDecoder<'a> {
         }
     }
 
+    /// Applies `changes` to the annotations of the last ballot of `instance`. Returns the update, unless the result is invalid.
     fn receive_ballot(
         &mut self,
         instance: String,
@@ -243,25 +280,28 @@ impl<'a> StreamDecoder<'a> {
     ) -> Result<Option<Update>, LinkError> {
         checked(ObjectKey { namespace: "".into(), name: instance.as_str().into() })?;
         let ballots = &mut self.stream.ballots;
-        let known = ballots.iter().position(|known| known.instance == instance).and_then(|at| ballots.remove(at));
+        let position = ballots.iter().position(|known| known.instance == instance);
+        let known = position.and_then(|position| ballots.remove(position));
         let mut ballot = known.unwrap_or(KnownBallot { instance, ..KnownBallot::default() });
         if !changes.is_empty() {
             ballot.annotations.extend(changes);
-            if ballot.annotations.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>()
-                > MAX_ANNOTATIONS_SIZE
-            {
+            let size: usize = ballot.annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
+            if size > MAX_ANNOTATIONS_SIZE {
                 return Err(LinkError::invalid(format_args!(
                     "a ballot exceeds the limit of {MAX_ANNOTATIONS_SIZE} octets"
                 )));
             }
+            // The ballot passes the same checks as a Lease from an API server.
             let namespace = &self.feed.config.vote_namespace;
             let lease = json!({"metadata": {"name": ballot.instance, "namespace": namespace, "annotations": ballot.annotations}});
             let converted = convert::from_json(ObjectKind::Lease, JsonObject::Parsed(&lease), &self.feed.config);
             self.problems.report(ObjectKind::Lease, &converted, self.feed);
             ballot.update = converted.into_update(ObjectKind::Lease);
         }
+
         let update = ballot.update.clone();
         ballots.push_back(ballot);
+        // The sender forgets ballots by the same rule.
         if ballots.len() > MAX_KNOWN_BALLOTS {
             ballots.pop_front();
         }

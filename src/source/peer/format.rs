@@ -115,11 +115,12 @@ impl KindState {
 }
 
 impl StreamLine {
+    /// Returns the line for a new or changed object. `object` is `None` if the sender has no valid version.
     pub fn put(kind: ObjectKind, key: ObjectKey, object: Option<Object>) -> StreamLine {
-        let encode =
-            |object| serde_json::value::to_raw_value(&SnapshotLine::new(object)).expect("objects can be encoded");
+        let line = object.map(SnapshotLine::new);
+        let json = line.map(|line| serde_json::value::to_raw_value(&line).expect("objects can be encoded"));
         // One object must not end the stream, so a huge one counts as invalid.
-        let object = object.map(encode).filter(|json| json.get().len() <= MAX_BLOCK_SIZE / 2);
+        let object = json.filter(|json| json.get().len() <= MAX_BLOCK_SIZE / 2);
         StreamLine::Put { kind: kind.label().to_owned(), key, object }
     }
 
@@ -130,11 +131,13 @@ impl StreamLine {
 
     /// Decodes a line. Returns `None` if only a later version knows its key.
     pub fn decode(line: &[u8]) -> serde_json::Result<Option<StreamLine>> {
-        serde_json::from_slice(line).map(Some).or_else(|error| {
-            let keys: BTreeMap<String, serde::de::IgnoredAny> = serde_json::from_slice(line)?;
-            let is_known = <StreamLine as strum::VariantNames>::VARIANTS.iter().any(|name| keys.contains_key(*name));
-            if is_known { Err(error) } else { Ok(None) }
-        })
+        let error = match serde_json::from_slice(line) {
+            Ok(decoded) => return Ok(Some(decoded)),
+            Err(error) => error,
+        };
+        let keys: BTreeMap<String, serde::de::IgnoredAny> = serde_json::from_slice(line)?;
+        let is_known = <StreamLine as strum::VariantNames>::VARIANTS.iter().any(|name| keys.contains_key(*name));
+        if is_known { Err(error) } else { Ok(None) }
     }
 }
 
@@ -158,12 +161,13 @@ pub fn pack(lines: Vec<Bytes>) -> impl Iterator<Item = Bytes> {
 /// Removes the first block from `received`, and returns its lines; `None` if the block is not complete yet.
 pub fn unpack(received: &mut BytesMut) -> Result<Option<Vec<u8>>, String> {
     let mut rest = &received[..];
-    let (Ok(compressed), Ok(original)) = (rest.try_get_u32(), rest.try_get_u32()) else { return Ok(None) };
-    if compressed.max(original) as usize > MAX_BLOCK_SIZE {
+    let Ok(compressed_size) = rest.try_get_u32() else { return Ok(None) };
+    let Ok(original_size) = rest.try_get_u32() else { return Ok(None) };
+    if compressed_size.max(original_size) as usize > MAX_BLOCK_SIZE {
         return Err(format!("a block exceeds the limit of {MAX_BLOCK_SIZE} octets"));
     }
-    let Some((block, rest)) = rest.split_at_checked(compressed as usize) else { return Ok(None) };
-    let mut content = vec![0; original as usize];
+    let Some((block, rest)) = rest.split_at_checked(compressed_size as usize) else { return Ok(None) };
+    let mut content = vec![0; original_size as usize];
     if lz4_flex::block::decompress_into(block, &mut content).ok() != Some(content.len()) {
         return Err("a block cannot be decompressed".to_owned());
     }

@@ -41,28 +41,31 @@ impl PinnedKeys {
         self.presented().filter(|key| !self.accepted.contains(key))
     }
 
-    pub fn connector(self: &Arc<Self>, own: &PeerKey) -> TlsConnector {
+    pub fn connector(self: &Arc<Self>, own_key: &PeerKey) -> TlsConnector {
         let mut config = ClientConfig::builder_with_provider(default_provider().into())
             .with_protocol_versions(&[&TLS13])
             .expect("ring supports TLS 1.3")
             .dangerous()
             .with_custom_certificate_verifier(self.clone())
-            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(load(own))));
-        (config.alpn_protocols, config.resumption) = (vec![b"h2".into()], Resumption::disabled());
+            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(load(own_key))));
+        config.alpn_protocols = vec![b"h2".into()];
+        config.resumption = Resumption::disabled();
         Arc::new(config).into()
     }
 
-    pub fn acceptor(self: &Arc<Self>, own: &PeerKey) -> TlsAcceptor {
+    pub fn acceptor(self: &Arc<Self>, own_key: &PeerKey) -> TlsAcceptor {
         let mut config = ServerConfig::builder_with_provider(default_provider().into())
             .with_protocol_versions(&[&TLS13])
             .expect("ring supports TLS 1.3")
             .with_client_cert_verifier(self.clone())
-            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(load(own))));
+            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(load(own_key))));
         config.session_storage = Arc::new(NoServerSessionStorage {});
-        (config.alpn_protocols, config.send_tls13_tickets) = (vec![b"h2".into()], 0);
+        config.alpn_protocols = vec![b"h2".into()];
+        config.send_tls13_tickets = 0;
         Arc::new(config).into()
     }
 
+    /// Remembers the key that the other side has sent, and fails unless it is accepted. A second key always fails.
     fn check(&self, key: &[u8]) -> Result<(), Error> {
         let key = BASE64_STANDARD.encode(key);
         let is_accepted = self.accepted.contains(&key);

@@ -108,7 +108,7 @@ impl Registrations {
         if let Some(secrets) = &mut config.cluster_secrets {
             secrets.listed = state.listed;
         }
-        let new_conflicts = conflicts.iter().filter(|one| !state.conflicts.contains(one)).cloned().collect();
+        let new_conflicts = conflicts.iter().filter(|conflict| !state.conflicts.contains(conflict)).cloned().collect();
         state.conflicts = conflicts;
         new_conflicts
     }
@@ -124,7 +124,7 @@ impl Registrations {
         Some(RegistrationCounts {
             registered: state.registered.len().saturating_sub(state.conflicts.len()),
             rejected: SecretError::REASONS
-                .map(|reason| (reason, reasons.iter().filter(|one| **one == reason).count()))
+                .map(|reason| (reason, reasons.iter().filter(|found| **found == reason).count()))
                 .into(),
             held_deletions: state.held_deletions,
         })
@@ -140,7 +140,9 @@ impl Registrations {
     /// be stored on disk. `None`: the Secrets were not listed yet.
     pub fn without_credentials(&self) -> Option<BTreeMap<Label, Registration>> {
         let mut registered = self.registered()?;
-        registered.values_mut().for_each(|registration| registration.credentials = None);
+        for registration in registered.values_mut() {
+            registration.credentials = None;
+        }
         Some(registered)
     }
 }

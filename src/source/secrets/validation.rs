@@ -6,7 +6,7 @@
 //! messages never quote a Secret's data.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use k8s_openapi::ByteString;
@@ -143,19 +143,18 @@ fn build_credentials(text: &str, local_servers: bool) -> Result<Credentials, Sec
     })?;
     // Unused contexts are checked, too. Otherwise, forbidden fields would surface only after a change of the context.
     for (i, named) in kubeconfig.clusters.iter().enumerate() {
-        let field = |field: &str| format!("clusters[{i}].cluster.{field}");
         let cluster = named
             .cluster
             .as_ref()
             .ok_or_else(|| SecretError::MissingField { field: format!("clusters[{i}].cluster") })?;
-        check_cluster(cluster, local_servers, &field)?;
+        check_cluster(cluster, local_servers, &format!("clusters[{i}].cluster"))?;
     }
     for (i, named) in kubeconfig.auth_infos.iter().enumerate() {
         if let Some(user) = &named.auth_info {
-            check_user(user, &|field| format!("users[{i}].user.{field}"))?;
+            check_user(user, &format!("users[{i}].user"))?;
         }
     }
-    let missing = |field: &str| SecretError::MissingField { field: field.to_owned() };
+
     let current = kubeconfig.current_context.filter(|name| !name.is_empty()).ok_or(missing("current-context"))?;
     let context = kubeconfig.contexts.into_iter().find(|named| named.name == current);
     let context = context.and_then(|named| named.context).ok_or(missing("current-context"))?;
@@ -178,51 +177,63 @@ fn build_credentials(text: &str, local_servers: bool) -> Result<Credentials, Sec
         client_key_data: user.client_key_data,
         ..AuthInfo::default()
     };
-    let name = || ENTRY_NAME.to_owned();
-    let context = Context { cluster: name(), user: Some(name()), ..Context::default() };
+    let context = Context { cluster: ENTRY_NAME.to_owned(), user: Some(ENTRY_NAME.to_owned()), ..Context::default() };
     let kubeconfig = Kubeconfig {
-        clusters: vec![NamedCluster { name: name(), cluster: Some(cluster), ..NamedCluster::default() }],
-        auth_infos: vec![NamedAuthInfo { name: name(), auth_info: Some(user), ..NamedAuthInfo::default() }],
-        contexts: vec![NamedContext { name: name(), context: Some(context), ..NamedContext::default() }],
-        current_context: Some(name()),
+        clusters: vec![NamedCluster { name: ENTRY_NAME.to_owned(), cluster: Some(cluster), ..NamedCluster::default() }],
+        auth_infos: vec![NamedAuthInfo {
+            name: ENTRY_NAME.to_owned(),
+            auth_info: Some(user),
+            ..NamedAuthInfo::default()
+        }],
+        contexts: vec![NamedContext { name: ENTRY_NAME.to_owned(), context: Some(context), ..NamedContext::default() }],
+        current_context: Some(ENTRY_NAME.to_owned()),
         ..Kubeconfig::default()
     };
     let text = serde_json::to_string(&kubeconfig).map_err(|_| SecretError::InvalidKubeconfig(None))?;
     Ok(Credentials::new(&text))
 }
 
-/// Rejects forbidden kubeconfig fields. `fields` has (name, is set) pairs; `field` turns a name into the error's path.
-fn forbid(fields: &[(&str, bool)], field: &dyn Fn(&str) -> String) -> Result<(), SecretError> {
+fn missing(field: &str) -> SecretError {
+    SecretError::MissingField { field: field.to_owned() }
+}
+
+/// Rejects forbidden kubeconfig fields. `fields` has (name, is set) pairs; `path` is that of their parent.
+fn forbid(fields: &[(&str, bool)], path: &str) -> Result<(), SecretError> {
     match fields.iter().find(|(_, is_set)| *is_set) {
-        Some((name, _)) => Err(SecretError::ForbiddenField { field: field(name) }),
+        Some((name, _)) => Err(SecretError::ForbiddenField { field: format!("{path}.{name}") }),
         None => Ok(()),
     }
 }
 
-fn check_cluster(cluster: &Cluster, local_servers: bool, field: &dyn Fn(&str) -> String) -> Result<(), SecretError> {
+fn check_cluster(cluster: &Cluster, local_servers: bool, path: &str) -> Result<(), SecretError> {
     forbid(
         &[
             ("insecure-skip-tls-verify", cluster.insecure_skip_tls_verify == Some(true)),
             ("certificate-authority", is_set(&cluster.certificate_authority)),
             ("proxy-url", is_set(&cluster.proxy_url)),
         ],
-        field,
+        path,
     )?;
-    let server = cluster.server.as_deref().ok_or_else(|| SecretError::MissingField { field: field("server") })?;
-    let invalid = || SecretError::InvalidServer { field: field("server") };
-    let url: http::Uri = server.parse().map_err(|_| invalid())?;
-    let authority = url.authority().ok_or_else(invalid)?;
-    if url.scheme_str() != Some("https") || authority.as_str().contains('@') || url.query().is_some() {
-        return Err(invalid());
-    }
-    match is_local_host(authority.host()) {
-        None => Err(invalid()),
-        Some(is_local) if is_local && !local_servers => Err(SecretError::LocalServer { field: field("server") }),
+    let field = format!("{path}.server");
+    let Some(server) = &cluster.server else { return Err(SecretError::MissingField { field }) };
+    match is_local_server(server) {
+        None => Err(SecretError::InvalidServer { field }),
+        Some(true) if !local_servers => Err(SecretError::LocalServer { field }),
         Some(_) => Ok(()),
     }
 }
 
-fn check_user(user: &AuthInfo, field: &dyn Fn(&str) -> String) -> Result<(), SecretError> {
+/// Reports whether the URL of an API server has a local host. `None`: it is no plain `https://` URL with a valid host.
+fn is_local_server(server: &str) -> Option<bool> {
+    let url: http::Uri = server.parse().ok()?;
+    let authority = url.authority()?;
+    if url.scheme_str() != Some("https") || authority.as_str().contains('@') || url.query().is_some() {
+        return None;
+    }
+    is_local_host(authority.host())
+}
+
+fn check_user(user: &AuthInfo, path: &str) -> Result<(), SecretError> {
     forbid(
         &[
             ("exec", user.exec.is_some()),
@@ -237,7 +248,7 @@ fn check_user(user: &AuthInfo, field: &dyn Fn(&str) -> String) -> Result<(), Sec
             ("as-groups", user.impersonate_groups.as_ref().is_some_and(|groups| !groups.is_empty())),
             ("as-user-extra", user.impersonate_user_extra.as_ref().is_some_and(|extra| !extra.is_empty())),
         ],
-        field,
+        path,
     )
 }
 
@@ -257,7 +268,7 @@ fn is_local_host(text: &str) -> Option<bool> {
     let last = name.rsplit('.').next().unwrap_or_default();
     // A name whose last label is a number is an old notation of an address, such as 127.1 or 0x7f.1, which
     // the C library would accept.
-    let is_number = last.starts_with("0x") || last.bytes().all(|b| b.is_ascii_digit());
+    let is_number = last.starts_with("0x") || last.bytes().all(|byte| byte.is_ascii_digit());
     if inner.is_some() || last.is_empty() || is_number {
         return None;
     }
@@ -265,14 +276,6 @@ fn is_local_host(text: &str) -> Option<bool> {
 }
 
 fn is_local(address: IpAddr) -> bool {
-    let is_local_v4 = |address: std::net::Ipv4Addr| {
-        address.is_loopback()
-            || address.is_link_local()
-            || address.is_multicast()
-            || address.is_broadcast()
-            // Network 0 (RFC 791): Linux connects to this machine.
-            || address.octets()[0] == 0
-    };
     match address {
         IpAddr::V4(address) => is_local_v4(address),
         IpAddr::V6(address) => {
@@ -285,8 +288,17 @@ fn is_local(address: IpAddr) -> bool {
     }
 }
 
+fn is_local_v4(address: Ipv4Addr) -> bool {
+    address.is_loopback()
+        || address.is_link_local()
+        || address.is_multicast()
+        || address.is_broadcast()
+        // Network 0 (RFC 791): Linux connects to this machine.
+        || address.octets()[0] == 0
+}
+
 /// Returns the embedded IPv4 address of a mapped (RFC 4291), compatible or translated (RFC 6052) address.
-fn embedded_ipv4(address: Ipv6Addr) -> Option<std::net::Ipv4Addr> {
+fn embedded_ipv4(address: Ipv6Addr) -> Option<Ipv4Addr> {
     let segments = address.segments();
     let well_known = segments[..6] == [0x64, 0xff9b, 0, 0, 0, 0];
     let [.., a, b, c, d] = address.octets();
