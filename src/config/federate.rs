@@ -69,6 +69,7 @@ impl FederateConfig {
             zone_text.len() > 63 && !at.key("name").is_set(),
             "the zone is longer than 63 characters and cannot be the default of the key `name`: set `name`",
         );
+
         let api = ClusterSource::read_api(&at.required("api"));
         let entries = at.key("clusters").list(MAX_CLUSTERS, "clusters");
         let secrets = at.key("clusterSecrets").if_set();
@@ -76,6 +77,7 @@ impl FederateConfig {
             .report_if(entries.is_empty() && secrets.is_none(), "at least one cluster is needed, or clusterSecrets");
         let mut distinct = DistinctClusters::default();
         let clusters = entries.iter().map(|at| MemberConfig::read(at, api.as_ref(), &mut distinct)).collect();
+
         let api = api.unwrap_or(ClusterSource::InCluster);
         let (admin, admin_hosts) = Listeners::default().read_admin(&at.key("admin"), 8056);
         FederateConfig {
@@ -98,20 +100,20 @@ impl MemberConfig {
     /// Reads one member cluster. Its API server must differ from the federation API (`api`) and those of the other members.
     fn read(at: &Key<'_>, api: Option<&ClusterSource>, distinct: &mut DistinctClusters) -> MemberConfig {
         let name = distinct.read_name(at);
-        let read_label = |(key, at): (&str, Key<'_>)| {
-            let expected = "a label key: a name with an optional DNS prefix, as in tier or example.com/tier";
-            at.report_if(!is_label_key(key), is_not(key, expected));
-            Some((
-                key.to_owned(),
-                at.parse(|text| if text.is_empty() { Ok(String::new()) } else { label_value(text) })?,
-            ))
-        };
-        let labels = at.key("labels").entries().into_iter().filter_map(read_label).collect();
+        let labels = at.key("labels").entries().into_iter().filter_map(|(key, at)| read_label(key, &at)).collect();
         let source = ClusterSource::read_api(at);
         let is_federation_api = source.is_some() && source.as_ref() == api;
         at.report_if(is_federation_api, "this is the API server of the federation, which cannot be a member");
         MemberConfig { name, labels, source: distinct.check_source(source, at) }
     }
+}
+
+/// Reads the label of a member with this `key`, whose value is at `at`. As in Kubernetes, the value may be empty.
+fn read_label(key: &str, at: &Key<'_>) -> Option<(String, String)> {
+    let expected = "a label key: a name with an optional DNS prefix, as in tier or example.com/tier";
+    at.report_if(!is_label_key(key), is_not(key, expected));
+    let value = at.parse(|text| if text.is_empty() { Ok(String::new()) } else { label_value(text) })?;
+    Some((key.to_owned(), value))
 }
 
 /// Reads the section `clusterSecrets`, whose Secrets are in the federation API (`source`).
@@ -134,13 +136,15 @@ fn read_secrets(at: &Key<'_>, source: ClusterSource) -> ClusterSecrets {
 
 fn label_value(text: &str) -> Result<String, String> {
     let expected = "a label value: 1 to 63 letters, digits and inner `-`, `_`, `.`";
-    is_topology(text).then(|| text.to_owned()).ok_or_else(|| is_not(text, expected))
+    if is_topology(text) { Ok(text.to_owned()) } else { Err(is_not(text, expected)) }
 }
 
 /// Reports whether the text is a valid key of a Kubernetes label, such as `example.com/tier`.
 fn is_label_key(text: &str) -> bool {
-    let (prefix, name) = text.split_once('/').map_or((None, text), |(prefix, name)| (Some(prefix), name));
-    prefix.is_none_or(|prefix| prefix.len() <= MAX_LABEL_PREFIX && are_labels(prefix)) && is_topology(name)
+    match text.split_once('/') {
+        Some((prefix, name)) => prefix.len() <= MAX_LABEL_PREFIX && are_labels(prefix) && is_topology(name),
+        None => is_topology(text),
+    }
 }
 
 #[cfg(test)]

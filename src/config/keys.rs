@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use jiff::Timestamp;
+use ring::error::KeyRejected;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as P256, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
@@ -65,11 +66,13 @@ impl KeyFile {
         let file = KeyFile { zone: zone.to_string(), ttl, signing, next: None, previous: None, wait_until: None };
         let keys = file.keys()?;
         let path = KeyFile::path(directory, zone);
-        let written = create_private_directory(directory).and_then(|()| write_new(&path, &file.to_json()));
-        written.map(|()| keys).map_err(|error| match path.exists() && error.kind() == ErrorKind::AlreadyExists {
-            true => format!("{} exists: `signpost keys rollover` replaces its key", path.display()),
-            false => format!("{}: cannot be written: {error}", path.display()),
-        })
+        match create_private_directory(directory).and_then(|()| write_new(&path, &file.to_json())) {
+            Ok(()) => Ok(keys),
+            Err(error) if path.exists() && error.kind() == ErrorKind::AlreadyExists => {
+                Err(format!("{} exists: `signpost keys rollover` replaces its key", path.display()))
+            }
+            Err(error) => Err(format!("{}: cannot be written: {error}", path.display())),
+        }
     }
 
     pub fn path(directory: &Path, zone: &Name) -> PathBuf {
@@ -79,34 +82,45 @@ impl KeyFile {
     /// Reads the file of a zone, and returns it with its keys. The error names the file.
     pub fn read(directory: &Path, zone: &Name) -> Result<(KeyFile, ZoneKeys), String> {
         let path = KeyFile::path(directory, zone);
-        let text = read_secret_file(&path, "the key file").map_err(|error| match path.exists() {
-            true => error,
-            false => format!(
-                "{error}; `signpost keys generate --zone {zone} --directory {}` creates it",
-                shell_word(directory.display())
-            ),
-        })?;
-        let in_file = |error| format!("{}: {error}", path.display());
-        let file: KeyFile = serde_json::from_str(&text)
-            .map_err(|error| in_file(format!("line {} is not part of a valid key file", error.line())))?;
-        if Name::parse(&file.zone).ok().as_ref() != Some(zone) {
-            return Err(in_file(format!("the keys belong to the zone {:.255}, not to {zone}", file.zone)));
-        }
-        file.keys().map(|keys| (file.clone(), keys)).map_err(in_file)
+        let text = match read_secret_file(&path, "the key file") {
+            Ok(text) => text,
+            Err(error) if path.exists() => return Err(error),
+            Err(error) => {
+                let directory = shell_word(directory.display());
+                return Err(format!(
+                    "{error}; `signpost keys generate --zone {zone} --directory {directory}` creates it"
+                ));
+            }
+        };
+        KeyFile::parse(&text, zone).map_err(|error| format!("{}: {error}", path.display()))
     }
 
+    /// Parses the content of the file of `zone`, and loads its keys.
+    fn parse(text: &str, zone: &Name) -> Result<(KeyFile, ZoneKeys), String> {
+        // The parser's message could quote a key.
+        let file: KeyFile = serde_json::from_str(text)
+            .map_err(|error| format!("line {} is not part of a valid key file", error.line()))?;
+        if Name::parse(&file.zone).ok().as_ref() != Some(zone) {
+            return Err(format!("the keys belong to the zone {:.255}, not to {zone}", file.zone));
+        }
+        let keys = file.keys()?;
+        Ok((file, keys))
+    }
+
+    /// Checks the content, and loads the signing key and the second key of a rollover.
     pub fn keys(&self) -> Result<ZoneKeys, String> {
         if self.next.is_some() && self.previous.is_some() {
             return Err("`next` and `previous` exclude each other".to_owned());
-        } else if !(1..=86_400).contains(&self.ttl) {
+        }
+        if !(1..=86_400).contains(&self.ttl) {
             return Err(format!("the ttl {} is out of range: 1 to 86400 s", self.ttl));
         }
         let active = self.signing.load()?;
         let other = self.next.as_ref().or(self.previous.as_ref()).map(PrivateKey::load).transpose()?;
-        match other.as_ref().is_some_and(|other| other.tag == active.tag) {
-            true => Err(format!("both keys have the tag {}", active.tag)),
-            false => Ok(ZoneKeys { active, other, ttl: self.ttl }),
+        if other.as_ref().is_some_and(|other| other.tag == active.tag) {
+            return Err(format!("both keys have the tag {}", active.tag));
         }
+        Ok(ZoneKeys { active, other, ttl: self.ttl })
     }
 
     pub fn to_json(&self) -> String {
@@ -134,25 +148,27 @@ impl PrivateKey {
     pub fn load(&self) -> Result<SigningKey, String> {
         let pkcs8 = BASE64_STANDARD.decode(&self.pkcs8).unwrap_or_default();
         let random = SystemRandom::new();
-        let invalid = |error| format!("a key is damaged, or does not have the algorithm {} ({error})", self.algorithm);
         match self.algorithm {
             13 => {
-                let pair = EcdsaKeyPair::from_pkcs8(&P256, &pkcs8, &random).map_err(invalid)?;
+                let pair =
+                    EcdsaKeyPair::from_pkcs8(&P256, &pkcs8, &random).map_err(|error| self.describe_rejection(error))?;
                 // RFC 6605 section 4 omits the first octet, which marks an uncompressed point.
                 let public_key = pair.public_key().as_ref()[1..].to_vec();
-                let sign = move |data: &[u8]| pair.sign(&random, data).ok()?.as_ref().try_into().ok();
-                Ok(SigningKey::new(Algorithm::EcdsaP256Sha256, &public_key, Box::new(sign)))
+                let sign = Box::new(move |data: &[u8]| pair.sign(&random, data).ok()?.as_ref().try_into().ok());
+                Ok(SigningKey::new(Algorithm::EcdsaP256Sha256, &public_key, sign))
             }
             15 => {
-                let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&pkcs8).map_err(invalid)?;
+                let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&pkcs8)
+                    .map_err(|error| self.describe_rejection(error))?;
                 let public_key = pair.public_key().as_ref().to_vec();
-                Ok(SigningKey::new(
-                    Algorithm::Ed25519,
-                    &public_key,
-                    Box::new(move |data| pair.sign(data).as_ref().try_into().ok()),
-                ))
+                let sign = Box::new(move |data: &[u8]| pair.sign(data).as_ref().try_into().ok());
+                Ok(SigningKey::new(Algorithm::Ed25519, &public_key, sign))
             }
             other => Err(format!("the algorithm {other} is not supported: use 13 or 15")),
         }
+    }
+
+    fn describe_rejection(&self, error: KeyRejected) -> String {
+        format!("a key is damaged, or does not have the algorithm {} ({error})", self.algorithm)
     }
 }

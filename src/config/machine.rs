@@ -28,15 +28,14 @@ pub(super) struct ThisMachine;
 
 impl Machine for ThisMachine {
     fn check_path(&self, path: &Path, kind: PathKind) -> Result<(), String> {
-        let failed = |error: io::Error| format!(": {error}");
         match (kind, fs::metadata(path)) {
             (PathKind::OptionalDirectory, Err(error)) if error.kind() == ErrorKind::NotFound => Ok(()),
-            (_, Err(error)) => Err(failed(error)),
+            (_, Err(error)) => Err(error_suffix(error)),
             // Only regular files are opened: opening a named pipe would block until it has a writer.
             (PathKind::ReadableFile, Ok(found)) if !found.is_file() => Err(" is not a regular file".to_owned()),
-            (PathKind::ReadableFile, Ok(_)) => File::open(path).map(drop).map_err(failed),
+            (PathKind::ReadableFile, Ok(_)) => File::open(path).map(drop).map_err(error_suffix),
             (_, Ok(found)) if !found.is_dir() => Err(" is not a directory".to_owned()),
-            (PathKind::ReadableDirectory, Ok(_)) => fs::read_dir(path).map(drop).map_err(failed),
+            (PathKind::ReadableDirectory, Ok(_)) => fs::read_dir(path).map(drop).map_err(error_suffix),
             (PathKind::OptionalDirectory, Ok(_)) => Ok(()),
         }
     }
@@ -69,11 +68,14 @@ impl Machine for ThisMachine {
     fn tsig_secret(&self, file: &Path) -> Result<TsigSecret, String> {
         let text = read_secret_file(file, "the file with the key")?;
         let quoted = text.lines().find_map(|line| line.trim().strip_prefix("secret")?.split('"').nth(1));
-        let secret = BASE64_STANDARD.decode(quoted.unwrap_or(&text).split_whitespace().collect::<String>()).ok();
-        secret.filter(|secret| secret.len() >= MIN_TSIG_SECRET).map(TsigSecret).ok_or_else(|| {
-            let file = file.display();
-            format!("{file} has no secret of at least {MIN_TSIG_SECRET} octets in base64; `openssl rand -base64 32` prints one")
-        })
+        let encoded: String = quoted.unwrap_or(&text).split_whitespace().collect();
+        match BASE64_STANDARD.decode(encoded) {
+            Ok(secret) if secret.len() >= MIN_TSIG_SECRET => Ok(TsigSecret(secret)),
+            Ok(_) | Err(_) => Err(format!(
+                "{} has no secret of at least {MIN_TSIG_SECRET} octets in base64; `openssl rand -base64 32` prints one",
+                file.display()
+            )),
+        }
     }
 
     fn peer_key(&self, file: &Path) -> Result<PeerKey, String> {
@@ -93,13 +95,19 @@ impl Machine for ThisMachine {
     }
 }
 
+/// Returns the text that follows the name of a file in the message about `error`.
+fn error_suffix(error: io::Error) -> String {
+    format!(": {error}")
+}
+
 /// Returns the content of a small file. `what` names it in errors.
 pub(super) fn read_secret_file(path: &Path, what: &str) -> Result<String, String> {
     let file = format!("{what} {path:?}");
     ThisMachine.check_path(path, PathKind::ReadableFile).map_err(|error| format!("{file}{error}"))?;
     let mut text = String::new();
     let read = File::open(path).and_then(|file| file.take(MAX_SECRET_FILE_SIZE + 1).read_to_string(&mut text));
-    if read.map_err(|error| format!("{file}: {error}"))? as u64 > MAX_SECRET_FILE_SIZE {
+    let size = read.map_err(|error| format!("{file}: {error}"))?;
+    if size as u64 > MAX_SECRET_FILE_SIZE {
         return Err(format!("{file}: larger than the limit of {MAX_SECRET_FILE_SIZE} bytes"));
     }
     Ok(text)

@@ -81,23 +81,16 @@ impl ConfigOrigin {
     pub fn load(&self) -> Result<Config, ConfigErrors> {
         match self {
             ConfigOrigin::File(path) => load(path),
-            ConfigOrigin::Publish(path) => load_with(path, |at| {
-                let message = "`signpost publish` needs this section, with the cluster for the DNSEndpoint objects";
-                at.key("publish").report_if(!at.key("publish").is_set(), message);
-                let config = Config::read(at).for_publishing();
-                at.key("publish").key("cluster").report_if(
-                    config.publish.as_ref().is_some_and(|publish| publish.source.peer().is_some()),
-                    "this instance reaches only the peer of that cluster; run `signpost publish` there",
-                );
-                config
-            }),
+            ConfigOrigin::Publish(path) => load_with(path, read_for_publishing),
             ConfigOrigin::DryRun(path) => {
                 Ok(Config { admin: None, health: None, state_directory: None, ..load(path)?.for_publishing() })
             }
             ConfigOrigin::Options(text) => {
                 read_with(Path::new("options"), yaml::parse(text), Config::read).map_err(|mut errors| {
-                    // The user never sees the text.
-                    errors.problems.iter_mut().for_each(|problem| problem.position = None);
+                    // The user never sees the text, so positions in it would mislead.
+                    for problem in &mut errors.problems {
+                        problem.position = None;
+                    }
                     errors
                 })
             }
@@ -105,10 +98,23 @@ impl ConfigOrigin {
     }
 }
 
+/// Reads the configuration of `signpost publish`, which needs the section `publish` and direct access to its cluster.
+fn read_for_publishing(at: &Key<'_>) -> Config {
+    let message = "`signpost publish` needs this section, with the cluster for the DNSEndpoint objects";
+    at.key("publish").report_if(!at.key("publish").is_set(), message);
+    let config = Config::read(at).for_publishing();
+    at.key("publish").key("cluster").report_if(
+        config.publish.as_ref().is_some_and(|publish| publish.source.peer().is_some()),
+        "this instance reaches only the peer of that cluster; run `signpost publish` there",
+    );
+    config
+}
+
 /// Returns the admin address in the file at `path`; `None` if it is off. The other keys are not checked, so that a command
 /// reaches the server although the file has an error, or names credentials that the user may not read.
 pub fn admin_address(path: &Path) -> Result<Option<SocketAddr>, ConfigErrors> {
     load_with(path, |at| {
+        // This marks all keys as read, so that none is reported as unknown.
         at.entries();
         Listeners::default().read_admin(&at.key("admin"), DEFAULT_ADMIN_PORT).0
     })
@@ -140,38 +146,51 @@ pub fn load(path: &Path) -> Result<Config, ConfigErrors> {
 /// Checks the file at `path` and its zone files as the pods in `cluster` would read them. Absolute paths lead to the
 /// volumes of the pods, so these files are not checked.
 pub fn check_for_pods(path: &Path, cluster: &str) -> Result<(), String> {
-    fn child<'a>(node: &'a mut Node, key: &str) -> Option<&'a mut Node> {
-        match &mut node.value {
-            Value::List(items) => items.get_mut(key.parse::<usize>().ok()?),
-            Value::Map(pairs) => pairs.iter_mut().find(|(name, _)| text(name) == key).map(|(_, value)| value),
-            Value::Null { .. } | Value::Scalar(..) => None,
-        }
-    }
-    fn text(node: &Node) -> &str {
-        if let Value::Scalar(text, _) = &node.value { text } else { "" }
-    }
-    let failed = |problems| ConfigErrors { path: path.to_owned(), problems }.to_string();
-    let scalar = |text: &str| Node { position: None, value: Value::Scalar(text.to_owned(), None) };
-    let mut root = yaml::read(path).map_err(|problem| failed(vec![problem]))?;
-    if let Some(Node { value: Value::List(entries), .. }) = child(&mut root, "clusters") {
-        for entry in entries {
-            let is_own = child(entry, "name").is_some_and(|name| text(name) == cluster);
-            if is_own && let Value::Map(pairs) = &mut entry.value {
-                pairs.retain(|(name, _)| text(name) != "kubeconfig");
-                pairs.push((scalar("inCluster"), scalar("true")));
-            }
-        }
-    }
+    let mut root = yaml::read(path).map_err(|problem| ConfigErrors::new(path, vec![problem]).to_string())?;
+    set_in_cluster(&mut root, cluster);
     let result = Document::new(path, &ThisMachine).read(&root, Config::read);
     let mut problems = match result {
         Ok(config) => return load_zones(&config).map(drop),
         Err(problems) => problems,
     };
-    problems.retain(|problem| {
-        let mut keys = problem.key.split(['.', '[', ']']).filter(|key| !key.is_empty());
-        !keys.try_fold(&mut root, child).is_some_and(|value| text(value).starts_with('/'))
-    });
-    if problems.is_empty() { Ok(()) } else { Err(failed(problems)) }
+    problems.retain(|problem| !has_absolute_path(&mut root, &problem.key));
+    if problems.is_empty() { Ok(()) } else { Err(ConfigErrors::new(path, problems).to_string()) }
+}
+
+/// Replaces `kubeconfig` by `inCluster: true` in the entry of `cluster`, as the chart does for the pods there.
+fn set_in_cluster(root: &mut Node, cluster: &str) {
+    let Some(Node { value: Value::List(entries), .. }) = child(root, "clusters") else { return };
+    for entry in entries {
+        let is_selected = child(entry, "name").is_some_and(|name| scalar_text(name) == cluster);
+        if is_selected && let Value::Map(pairs) = &mut entry.value {
+            pairs.retain(|(name, _)| scalar_text(name) != "kubeconfig");
+            pairs.push((new_scalar("inCluster"), new_scalar("true")));
+        }
+    }
+}
+
+/// Reports whether the value at `key_path`, such as `zones[0].file`, is an absolute path.
+fn has_absolute_path(root: &mut Node, key_path: &str) -> bool {
+    let mut keys = key_path.split(['.', '[', ']']).filter(|key| !key.is_empty());
+    keys.try_fold(root, child).is_some_and(|value| scalar_text(value).starts_with('/'))
+}
+
+/// Returns the value of `key` in a mapping, or the item of a list whose index is `key`.
+fn child<'a>(node: &'a mut Node, key: &str) -> Option<&'a mut Node> {
+    match &mut node.value {
+        Value::List(items) => items.get_mut(key.parse::<usize>().ok()?),
+        Value::Map(pairs) => pairs.iter_mut().find(|(name, _)| scalar_text(name) == key).map(|(_, value)| value),
+        Value::Null { .. } | Value::Scalar(..) => None,
+    }
+}
+
+/// Returns the text of a scalar, or an empty text for other nodes.
+fn scalar_text(node: &Node) -> &str {
+    if let Value::Scalar(text, _) = &node.value { text } else { "" }
+}
+
+fn new_scalar(text: &str) -> Node {
+    Node { position: None, value: Value::Scalar(text.to_owned(), None) }
 }
 
 fn load_with<T>(path: &Path, read: fn(&Key<'_>) -> T) -> Result<T, ConfigErrors> {
@@ -179,9 +198,8 @@ fn load_with<T>(path: &Path, read: fn(&Key<'_>) -> T) -> Result<T, ConfigErrors>
 }
 
 fn read_with<T>(path: &Path, root: Result<Node, ConfigProblem>, read: fn(&Key<'_>) -> T) -> Result<T, ConfigErrors> {
-    let failed = |problems| ConfigErrors { path: path.to_owned(), problems };
-    let root = root.map_err(|problem| failed(vec![problem]))?;
-    Document::new(path, &ThisMachine).read(&root, read).map_err(failed)
+    let root = root.map_err(|problem| ConfigErrors::new(path, vec![problem]))?;
+    Document::new(path, &ThisMachine).read(&root, read).map_err(|problems| ConfigErrors::new(path, problems))
 }
 
 /// Problems of one configuration file, ordered by position; at least one.
@@ -191,12 +209,21 @@ pub struct ConfigErrors {
     pub problems: Vec<ConfigProblem>,
 }
 
+impl ConfigErrors {
+    fn new(path: &Path, problems: Vec<ConfigProblem>) -> ConfigErrors {
+        ConfigErrors { path: path.to_owned(), problems }
+    }
+}
+
 impl fmt::Display for ConfigErrors {
     /// Writes one line per problem: `config/demo.yaml:12:9: clusters[1].name: ...`
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = self.path.display();
         for (i, problem) in self.problems.iter().take(MAX_SHOWN).enumerate() {
-            write!(f, "{}{path}:", if i > 0 { "\n" } else { "" })?;
+            if i > 0 {
+                writeln!(f)?;
+            }
+            write!(f, "{path}:")?;
             if let Some(Position { line, column }) = problem.position {
                 write!(f, "{line}:{column}:")?;
             }

@@ -1,5 +1,6 @@
 //! File with the key by which peers know this instance: Ed25519 in PKCS #8 and PEM, as from `openssl genpkey`.
 
+use std::io;
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -13,10 +14,11 @@ use super::shell_word;
 
 /// Reads a key. Errors name the file, and never contain its content.
 pub fn read(path: &Path) -> Result<PeerKey, String> {
-    let text = read_secret_file(path, "the key file").map_err(|error| match path.exists() {
-        true => error,
-        false => format!("{error}; `signpost keys peer {}` creates it", shell_word(path.display())),
-    })?;
+    let text = match read_secret_file(path, "the key file") {
+        Ok(text) => text,
+        Err(error) if path.exists() => return Err(error),
+        Err(error) => return Err(format!("{error}; `signpost keys peer {}` creates it", shell_word(path.display()))),
+    };
     parse(&text).ok_or_else(|| format!("{} is not an unencrypted private Ed25519 key in PEM", path.display()))
 }
 
@@ -39,11 +41,15 @@ pub fn generate() -> Result<String, getrandom::Error> {
 
 /// Reads a key, and creates it first if the file does not exist.
 pub fn read_or_create(path: &Path) -> Result<PeerKey, String> {
-    let create = || write_new(path, &generate()?);
     if !path.exists() {
-        create().map_err(|error| format!("{}: cannot be written: {error}", path.display()))?;
+        create(path).map_err(|error| format!("{}: cannot be written: {error}", path.display()))?;
     }
     read(path)
+}
+
+/// Writes a file with a new key.
+fn create(path: &Path) -> io::Result<()> {
+    write_new(path, &generate()?)
 }
 
 #[cfg(test)]

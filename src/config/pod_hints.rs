@@ -26,21 +26,29 @@ impl PodHints {
     }
 
     fn read(at: &Key<'_>) -> PodHints {
-        let [clusters, zones] = ["clusters", "zones"].map(|name| at.key(name).list(usize::MAX, name));
+        let clusters = at.key("clusters").list(usize::MAX, "clusters");
+        let zones = at.key("zones").list(usize::MAX, "zones");
         let admin = Some(at.key("admin")).filter(Key::is_mapping);
-        // After this call, a mapping may have any keys.
-        clusters.iter().chain(&zones).chain(&admin).chain([at]).for_each(|at| drop(at.entries()));
-        let needs_pod = |cluster: &Key<'_>| {
-            let is_peer = cluster.key("peer").is_set() && !cluster.key("kubeconfig").is_set();
-            is_peer && !at.key("peering").is_set() || cluster.key("inCluster").flag() == Some(true)
-        };
+        for mapping in clusters.iter().chain(&zones).chain(&admin).chain([at]) {
+            // This marks all keys as read, so that none is reported as unknown.
+            mapping.entries();
+        }
+
         let zones = zones.iter().filter(|zone| !matches!(zone.key("schema").text(), Some("mcs" | "static")));
         PodHints {
             is_for_pods: at.key("chart").is_set()
-                || clusters.iter().any(needs_pod) && admin.is_none_or(|admin| !admin.key("address").is_set()),
+                || (clusters.iter().any(|cluster| needs_pod(cluster, at))
+                    && admin.is_none_or(|admin| !admin.key("address").is_set())),
             clusters: clusters.iter().filter_map(|cluster| Label::parse(cluster.key("name").text()?).ok()).collect(),
             zones: zones.filter_map(|zone| Some(zone_name(zone.key("name").text()?).ok()?.to_string())).collect(),
             namespace: at.key("namespace").parse(Label::parse),
         }
     }
+}
+
+/// Reports whether only a pod can read `cluster`, which is an entry of `clusters` in the file `root`. That is the case with
+/// `inCluster`, and for a peer if the file leaves the section `peering` to the chart.
+fn needs_pod(cluster: &Key<'_>, root: &Key<'_>) -> bool {
+    let is_peer = cluster.key("peer").is_set() && !cluster.key("kubeconfig").is_set();
+    (is_peer && !root.key("peering").is_set()) || cluster.key("inCluster").flag() == Some(true)
 }

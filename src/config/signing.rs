@@ -20,18 +20,30 @@ pub fn check_records(zone: &ZoneConfig, data: &ZoneData) -> Result<(), String> {
 ///
 /// These problems do not stop the server, because the other zones work, and because keys change without a reload.
 pub fn validation_problems(config: &Config, zones: &[ZoneData]) -> Vec<String> {
-    let all = || config.zones.iter().zip(zones);
     let mut problems = Vec::new();
-    for (zone, data) in all() {
-        let above = all().filter(|(other, _)| other.name != zone.name && zone.name.is_at_or_below(&other.name));
-        let parent = above.max_by_key(|(other, _)| other.name.label_count());
-        let signed_parent = parent.filter(|(parent, _)| parent.dnssec.is_some());
-        problems.extend(signed_parent.and_then(|(_, parent)| wrong_ds(zone, parent)));
+    for (zone, data) in config.zones.iter().zip(zones) {
+        if let Some((parent, parent_data)) = closest_parent(zone, config, zones)
+            && parent.dnssec.is_some()
+        {
+            problems.extend(wrong_ds(zone, parent_data));
+        }
         problems.extend(foreign_algorithm(zone, data));
     }
     problems
 }
 
+/// Returns the nearest zone above `child` that this server has, with its records.
+fn closest_parent<'a>(
+    child: &ZoneConfig,
+    config: &'a Config,
+    zones: &'a [ZoneData],
+) -> Option<(&'a ZoneConfig, &'a ZoneData)> {
+    let all = config.zones.iter().zip(zones);
+    let ancestors = all.filter(|(zone, _)| zone.name != child.name && child.name.is_at_or_below(&zone.name));
+    ancestors.max_by_key(|(zone, _)| zone.name.label_count())
+}
+
+/// Describes the DS records for `child` in the file of its `parent`, if there are some and none matches a key of `child`.
 fn wrong_ds(child: &ZoneConfig, parent: &ZoneData) -> Option<String> {
     let name = &child.name;
     let records = &parent.set(&child.name, rtype::DS)?.rdatas;
@@ -47,13 +59,13 @@ fn wrong_ds(child: &ZoneConfig, parent: &ZoneData) -> Option<String> {
 /// Describes a key of another signer with whose algorithm the zone is not signed (RFC 8901 section 4).
 fn foreign_algorithm(zone: &ZoneConfig, data: &ZoneData) -> Option<String> {
     let keys = &zone.dnssec.as_ref()?.keys;
-    let other = data.foreign_keys().iter().find(|dnskey| keys.all().all(|own| own.algorithm as u8 != dnskey[3]))?;
+    let foreign = data.foreign_keys().iter().find(|dnskey| keys.all().all(|key| key.algorithm as u8 != dnskey[3]))?;
     Some(format!(
         "validating resolvers may reject the zone {}: the DNSKEY record {} in its file has the algorithm {}, but Signpost \
          signs with {}; both signers need the same algorithm",
         zone.name,
-        key_tag(other),
-        other[3],
+        key_tag(foreign),
+        foreign[3],
         keys.active.algorithm as u8
     ))
 }

@@ -18,15 +18,22 @@ const MAX_CONFIG_SIZE: u64 = 1 << 20;
 
 /// Reads a YAML file into a tree of nodes, or returns the reason why it cannot be read or parsed.
 pub(super) fn read(path: &Path) -> Result<Node, ConfigProblem> {
-    let problem = |position, message| ConfigProblem { position, key: String::new(), message };
     let mut octets = Vec::new();
     let read = File::open(path).and_then(|file| file.take(MAX_CONFIG_SIZE + 1).read_to_end(&mut octets));
-    if read.map_err(|error| problem(None, format!("cannot be read: {error}")))? as u64 > MAX_CONFIG_SIZE {
-        return Err(problem(None, format!("is larger than the limit of {MAX_CONFIG_SIZE} bytes")));
+    let size = read.map_err(|error| file_problem(None, format!("cannot be read: {error}")))?;
+    if size as u64 > MAX_CONFIG_SIZE {
+        return Err(file_problem(None, format!("is larger than the limit of {MAX_CONFIG_SIZE} bytes")));
     }
-    let text = str::from_utf8(&octets)
-        .map_err(|error| problem(Some(end_of(&octets[..error.valid_up_to()])), "this is not UTF-8".to_owned()))?;
+    let text = str::from_utf8(&octets).map_err(|error| {
+        let position = end_of(&octets[..error.valid_up_to()]);
+        file_problem(Some(position), "this is not UTF-8".to_owned())
+    })?;
     parse(text.trim_start_matches('\u{feff}'))
+}
+
+/// Returns a problem that concerns no single key.
+fn file_problem(position: Option<Position>, message: String) -> ConfigProblem {
+    ConfigProblem { position, key: String::new(), message }
 }
 
 pub(super) fn parse(text: &str) -> Result<Node, ConfigProblem> {
@@ -52,6 +59,7 @@ fn syntax_problem(error: &Error, text: &str) -> ConfigProblem {
     drop(deserialize::<serde_json::Value>(text, &mut track));
     let path = track.path().to_string();
     let path = path.trim_end_matches(['.', '?']);
+
     let position = error.location().and_then(position);
     let line = position.and_then(|position| text.lines().nth(position.line as usize - 1)).unwrap_or_default();
     let (key, message) = match error {
@@ -93,18 +101,26 @@ enum Yaml {
 
 /// Converts a parsed YAML value to a `Node`. `source` is the file's text, which has the spelling of numbers and booleans.
 fn to_node(yaml: Spanned<Yaml>, source: &str) -> Node {
-    let span = yaml.defined.span();
-    let written = || source.get(span.byte_offset()? as usize..)?.get(..span.byte_len()? as usize);
     let value = match yaml.value {
-        Yaml::Null => Value::Null { is_blank: !matches!(written(), Some("null" | "Null" | "NULL" | "~")) },
+        Yaml::Null => {
+            Value::Null { is_blank: !matches!(spelling(yaml.defined, source), Some("null" | "Null" | "NULL" | "~")) }
+        }
         Yaml::Text(text) => Value::Scalar(text, None),
-        Yaml::Literal(number) => Value::Scalar(written().unwrap_or_default().to_owned(), number),
+        Yaml::Literal(number) => Value::Scalar(spelling(yaml.defined, source).unwrap_or_default().to_owned(), number),
         Yaml::List(items) => Value::List(items.into_iter().map(|item| to_node(item, source)).collect()),
         Yaml::Map(pairs) => {
-            Value::Map(pairs.into_iter().map(|(k, v)| (to_node(k, source), to_node(v, source))).collect())
+            Value::Map(pairs.into_iter().map(|(key, value)| (to_node(key, source), to_node(value, source))).collect())
         }
     };
     Node { position: position(yaml.referenced), value }
+}
+
+/// Returns the part of the file's text `source` that has the value at `location`.
+fn spelling(location: Location, source: &str) -> Option<&str> {
+    let span = location.span();
+    let start = span.byte_offset()? as usize;
+    let length = span.byte_len()? as usize;
+    source.get(start..)?.get(..length)
 }
 
 impl<'de> Deserialize<'de> for Yaml {

@@ -15,7 +15,9 @@ pub fn load_zones(config: &Config) -> Result<Vec<ZoneData>, String> {
     if let Some(problem) = zonefile::check_delegations(&zones, &[]).first() {
         return Err(problem.to_string());
     }
-    config.zones.iter().zip(&zones).try_for_each(|(zone, data)| super::signing::check_records(zone, data))?;
+    for (zone, data) in config.zones.iter().zip(&zones) {
+        super::signing::check_records(zone, data)?;
+    }
     Ok(zones)
 }
 
@@ -33,7 +35,6 @@ pub fn load_zone(path: &Path, apex: &Name) -> Result<ZoneData, ZoneFileError> {
 }
 
 fn read_file(path: &Path, limit: u64) -> Result<Vec<u8>, ZoneFileFault> {
-    let unopened = |error: io::Error| ZoneFileFault::Unopened { why: error.to_string() };
     // Checked before opening, because opening a pipe would block until it has a writer.
     if !fs::metadata(path).map_err(unopened)?.is_file() {
         return Err(ZoneFileFault::NotAFile);
@@ -41,6 +42,10 @@ fn read_file(path: &Path, limit: u64) -> Result<Vec<u8>, ZoneFileFault> {
     let mut octets = Vec::new();
     File::open(path).and_then(|file| file.take(limit).read_to_end(&mut octets)).map_err(unopened)?;
     Ok(octets)
+}
+
+fn unopened(error: io::Error) -> ZoneFileFault {
+    ZoneFileFault::Unopened { why: error.to_string() }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! zone-signing key needs only to stay published. Knot's files state neither zone nor role, so the zone's records select the key.
 
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -36,18 +37,25 @@ impl PublishedKeys {
     /// Returns the private key with which Signpost can sign the zone. `source` is a key file of BIND or Knot, or their directory.
     pub fn find_private_key(&self, zone: &Name, source: &Path) -> Result<PrivateKey, String> {
         let wanted = self.entry_points(zone)?;
-        let mut found = Vec::new();
         let mut unreadable = String::new();
         let mut secrets = Vec::new();
-        for file in list_files(source)? {
+        let files = list_files(source).map_err(|error| format!("{}: cannot be read: {error}", source.display()))?;
+        for file in files {
             // The directory also has the keys of other zones, so one unreadable file is no error yet.
             match read_secret_file(&file, "the file") {
-                Ok(text) => secrets.extend(parse_secret(&text).map(|secret| (file, secret))),
+                Ok(text) => {
+                    if let Some(secret) = parse_secret(&text) {
+                        secrets.push((file, secret));
+                    }
+                }
                 Err(error) => unreadable = format!("; {error}"),
             }
         }
+
+        let mut found = Vec::new();
         for dnskey in &wanted {
-            found.extend(secrets.iter().find_map(|(file, secret)| Some((file.display(), key_pair(secret, dnskey)?))));
+            let matching = secrets.iter().find_map(|(file, secret)| Some((file.display(), key_pair(secret, dnskey)?)));
+            found.extend(matching);
         }
         match &found[..] {
             [(_, key)] => Ok(key.clone()),
@@ -65,28 +73,35 @@ impl PublishedKeys {
 
     /// Returns the key-signing keys that the parent trusts: at least one.
     fn entry_points(&self, zone: &Name) -> Result<Vec<&Vec<u8>>, String> {
+        // The algorithm is the fourth octet of the RDATA (RFC 4034 section 2.1).
         let algorithms = Vec::from_iter(self.dnskeys.iter().filter_map(|dnskey| dnskey.get(3).copied()));
         if algorithms.is_empty() {
             return Err(format!("{zone} has no DNSKEY records: check --resolver, or run `signpost keys generate`"));
-        } else if let Some(other) = algorithms.iter().find(|algorithm| !matches!(algorithm, 13 | 15)) {
+        }
+        if let Some(other) = algorithms.iter().find(|algorithm| !matches!(algorithm, 13 | 15)) {
             let family = if matches!(other, 5 | 7 | 8 | 10) { " (RSA)" } else { "" };
             return Err(format!(
                 "{zone} has a key with the algorithm {other}{family}, but Signpost signs only with 13 and 15: let the old \
                  server complete a rollover to ecdsap256sha256 first (docs/zones.md, \"Move a signed zone\")"
             ));
-        } else if algorithms.iter().any(|algorithm| *algorithm != algorithms[0]) {
+        }
+        if algorithms.iter().any(|algorithm| *algorithm != algorithms[0]) {
             return Err(format!("{zone} has keys with two algorithms: let the old server complete its rollover first"));
         }
-        let is_trusted = |dnskey: &[u8]| self.ds.is_empty() || self.ds.iter().any(|ds| is_ds_of(ds, zone, dnskey));
-        let keys = Vec::from_iter(
-            self.dnskeys.iter().filter(|key| key.starts_with(&257_u16.to_be_bytes()) && is_trusted(key)),
-        );
-        match keys.is_empty() {
-            true => Err(format!(
-                "{zone} has no key with the flags 257 and a DS record: let the old server roll over to one"
-            )),
-            false => Ok(keys),
+
+        let mut keys = Vec::new();
+        for dnskey in &self.dnskeys {
+            let is_key_signing_key = dnskey.starts_with(&257_u16.to_be_bytes());
+            if is_key_signing_key && (self.ds.is_empty() || self.ds.iter().any(|ds| is_ds_of(ds, zone, dnskey))) {
+                keys.push(dnskey);
+            }
         }
+        if keys.is_empty() {
+            return Err(format!(
+                "{zone} has no key with the flags 257 and a DS record: let the old server roll over to one"
+            ));
+        }
+        Ok(keys)
     }
 }
 
@@ -96,6 +111,7 @@ pub fn export(directory: &Path, zone: &Name, target: &Path) -> Result<PathBuf, S
     if keys.other.is_some() {
         return Err(format!("a rollover of {zone} has begun: complete it first with `signpost keys rollover`"));
     }
+
     let key = &keys.active;
     let pkcs8 = BASE64_STANDARD.decode(&file.signing.pkcs8).unwrap_or_default();
     let secret = BASE64_STANDARD.encode(pkcs8_secret(&pkcs8).ok_or("the key has an unknown encoding")?);
@@ -107,15 +123,22 @@ pub fn export(directory: &Path, zone: &Name, target: &Path) -> Result<PathBuf, S
     };
     let times = ["Created", "Publish", "Activate", "SyncPublish"].map(|event| format!("{event}: {since}\n")).concat();
     let private = format!("Private-key-format: v1.3\nAlgorithm: {number} ({name})\nPrivateKey: {secret}\n{times}");
-    let write = |extension: &str, text: &str| {
-        let path = target.join(format!("K{zone}+{number:03}+{:05}.{extension}", key.tag));
-        let written = create_private_directory(target).and_then(|()| write_new(&path, text));
-        written.map_err(|error| format!("{}: cannot be written: {error}", path.display())).map(|()| path)
-    };
-    write("key", &(dnskey_record(zone, &key.dnskey) + "\n"))?;
     // BIND requires the comment.
-    write("state", &format!("; State of the key {} of {zone}\nAlgorithm: {number}\n{BIND_STATE}", key.tag))?;
-    write("private", &private)
+    let state = format!("; State of the key {} of {zone}\nAlgorithm: {number}\n{BIND_STATE}", key.tag);
+
+    let stem = format!("K{zone}+{number:03}+{:05}", key.tag);
+    write_exported(target, &format!("{stem}.key"), &(dnskey_record(zone, &key.dnskey) + "\n"))?;
+    write_exported(target, &format!("{stem}.state"), &state)?;
+    write_exported(target, &format!("{stem}.private"), &private)
+}
+
+/// Writes the new file `name` in `directory`, which is created if necessary. Returns the path of the file.
+fn write_exported(directory: &Path, name: &str, text: &str) -> Result<PathBuf, String> {
+    let path = directory.join(name);
+    match create_private_directory(directory).and_then(|()| write_new(&path, text)) {
+        Ok(()) => Ok(path),
+        Err(error) => Err(format!("{}: cannot be written: {error}", path.display())),
+    }
 }
 
 /// Returns a DNSKEY record in the format of zone files. `dnskey` is its RDATA, which has at least four octets.
@@ -126,12 +149,11 @@ pub fn dnskey_record(zone: &Name, dnskey: &[u8]) -> String {
 }
 
 /// Returns the files that may have private keys.
-fn list_files(source: &Path) -> Result<Vec<PathBuf>, String> {
-    let unreadable = |error| format!("{}: cannot be read: {error}", source.display());
-    if !fs::metadata(source).map_err(unreadable)?.is_dir() {
+fn list_files(source: &Path) -> io::Result<Vec<PathBuf>> {
+    if !fs::metadata(source)?.is_dir() {
         return Ok(vec![source.to_owned()]);
     }
-    let paths = fs::read_dir(source).map_err(unreadable)?.flatten().map(|entry| entry.path());
+    let paths = fs::read_dir(source)?.flatten().map(|entry| entry.path());
     Ok(paths.filter(|path| path.extension().is_some_and(|end| end == "private" || end == "pem")).collect())
 }
 
@@ -145,8 +167,11 @@ fn parse_secret(text: &str) -> Option<Vec<u8>> {
         }
     };
     // ring needs the exact length, but other programs add or omit leading zeros.
-    let digits = &number[number.iter().take_while(|octet| **octet == 0).count()..];
-    Some([&[0; SECRET_LENGTH][..SECRET_LENGTH.checked_sub(digits.len())?], digits].concat())
+    let leading_zeros = number.iter().take_while(|octet| **octet == 0).count();
+    let digits = &number[leading_zeros..];
+    let mut secret = vec![0; SECRET_LENGTH.checked_sub(digits.len())?];
+    secret.extend_from_slice(digits);
+    Some(secret)
 }
 
 /// Joins a private key and the RDATA of a DNSKEY record. Returns `None` if they do not belong together.
