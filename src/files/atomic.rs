@@ -23,13 +23,11 @@ impl FileReplacement {
     pub fn begin(target: &Path, mode: u32) -> io::Result<FileReplacement> {
         let target = std::path::absolute(target)?;
         let temporary = draft_path(&target);
-        // `create_new` neither follows a symbolic link nor opens an existing file.
-        let create = || OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary);
-        let file = match create() {
+        let file = match create_new(&temporary, mode) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                // A process that was killed has left it. In a container, the next process has the same ID.
+                // A process that was killed has left the draft. In a container, the next process has the same ID.
                 fs::remove_file(&temporary)?;
-                create()?
+                create_new(&temporary, mode)?
             }
             created => created?,
         };
@@ -46,7 +44,11 @@ impl FileReplacement {
         self.file.sync_all()?;
         fs::rename(&self.temporary, &self.target)?;
         self.is_finished = true;
-        self.target.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
+        // The new name is only durable once its directory is written.
+        if let Some(directory) = self.target.parent() {
+            File::open(directory)?.sync_all()?;
+        }
+        Ok(())
     }
 }
 
@@ -75,6 +77,11 @@ pub fn replace(target: &Path, mode: u32, content: &[u8]) -> io::Result<()> {
     file.finish()
 }
 
+/// Creates a file with the permissions `mode`. It neither follows a symbolic link nor opens an existing file.
+fn create_new(path: &Path, mode: u32) -> io::Result<File> {
+    OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
+}
+
 /// Returns a name that no other running process uses.
 fn draft_path(target: &Path) -> PathBuf {
     target.with_file_name(format!(".{}.{}.draft", target.file_name().unwrap_or_default().display(), std::process::id()))
@@ -93,6 +100,7 @@ pub fn create_private_directory(directory: &Path) -> io::Result<()> {
 /// Makes git ignore a file with a secret. Call it before the file is written.
 pub fn ignore_in_git(file: &Path) -> io::Result<()> {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
+    // Characters with a meaning in patterns are replaced by `?`, which matches any character.
     ignore_pattern(&file.with_file_name(""), &format!("/{}", name.replace(['[', '\\', '*', ' '], "?")))
 }
 
@@ -113,12 +121,15 @@ fn ignore_pattern(directory: &Path, pattern: &str) -> io::Result<()> {
 pub fn open(path: &Path) -> io::Result<File> {
     // Opening a named pipe would otherwise block until it has a writer.
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
-    let refused = |what| Err(io::Error::new(io::ErrorKind::InvalidInput, format!("it is {what}, not a regular file")));
     match OpenOptions::new().read(true).custom_flags(flags).open(path) {
-        Err(error) if error.raw_os_error() == Some(libc::ELOOP) => refused("a symbolic link"),
-        Ok(file) if !file.metadata()?.is_file() => refused("a directory or a device"),
+        Err(error) if error.raw_os_error() == Some(libc::ELOOP) => Err(not_a_file("a symbolic link")),
+        Ok(file) if !file.metadata()?.is_file() => Err(not_a_file("a directory or a device")),
         opened => opened,
     }
+}
+
+fn not_a_file(found: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, format!("it is {found}, not a regular file"))
 }
 
 #[cfg(test)]

@@ -178,31 +178,29 @@ struct FormatHeader {
 
 impl SnapshotHeader {
     pub fn new(cluster: &ClusterConfig, written: Timestamp, sync_point: SyncPoint) -> SnapshotHeader {
-        let version = |((kind, namespace), resource_version): ((ObjectKind, _), _)| KindVersion {
-            kind: kind.label().to_owned(),
-            namespace,
-            resource_version,
-        };
+        let mut versions = Vec::new();
+        for ((kind, namespace), resource_version) in sync_point.resource_versions {
+            versions.push(KindVersion { kind: kind.label().to_owned(), namespace, resource_version });
+        }
         SnapshotHeader {
             format: FORMAT,
             cluster: cluster.name.clone(),
             written,
             scope: ClusterScope::new(cluster),
             uid: sync_point.cluster_uid,
-            versions: sync_point.resource_versions.into_iter().map(version).collect(),
+            versions,
         }
     }
 
     /// Returns the cluster's UID and the resourceVersions to resume watches from, without kinds unknown to this version.
     pub fn sync_point(&self) -> SyncPoint {
-        let version = |KindVersion { kind, namespace, resource_version }: &KindVersion| {
-            let kind = ObjectKind::from_label(kind)?;
-            Some(((kind, namespace.clone()), resource_version.clone()))
-        };
-        SyncPoint {
-            cluster_uid: self.uid.clone(),
-            resource_versions: self.versions.iter().filter_map(version).collect(),
+        let mut resource_versions = BTreeMap::new();
+        for KindVersion { kind, namespace, resource_version } in &self.versions {
+            if let Some(kind) = ObjectKind::from_label(kind) {
+                resource_versions.insert((kind, namespace.clone()), resource_version.clone());
+            }
         }
+        SyncPoint { cluster_uid: self.uid.clone(), resource_versions }
     }
 }
 
@@ -212,7 +210,8 @@ impl SnapshotLine {
         let mut line = SnapshotLine::default();
         match object {
             Object::Service(service) => {
-                (line.probe, line.service) = (service.probe.as_ref().map(ToString::to_string), Some(service));
+                line.probe = service.probe.as_ref().map(ToString::to_string);
+                line.service = Some(service);
             }
             Object::Slice(slice) => line.slice = Some(slice),
             Object::Export(export) => line.export = Some(export),
@@ -221,8 +220,14 @@ impl SnapshotLine {
             Object::Gateway(gateway) => line.gateway = Some(gateway),
             Object::Namespace(namespace) => line.namespace = Some(namespace),
             Object::Load(load) => line.load = Some(load),
-            Object::Directive(key, directive) => (line.key, line.directive) = (Some(key), Some(directive)),
-            Object::AcmeUpdates(key, data) => (line.key, line.acme) = (Some(key), Some(data)),
+            Object::Directive(key, directive) => {
+                line.key = Some(key);
+                line.directive = Some(directive);
+            }
+            Object::AcmeUpdates(key, data) => {
+                line.key = Some(key);
+                line.acme = Some(data);
+            }
             Object::Ballot(_) => {}
         }
         line
@@ -235,8 +240,10 @@ impl SnapshotLine {
             return Some(Object::Service(Service { probe: probe.map(Arc::new), ..service }));
         }
         if let Some(key) = self.key {
-            let acme = self.acme.map(|data| Object::AcmeUpdates(key.clone(), data));
-            return self.directive.map(|directive| Object::Directive(key, directive)).or(acme);
+            return match self.directive {
+                Some(directive) => Some(Object::Directive(key, directive)),
+                None => self.acme.map(|data| Object::AcmeUpdates(key, data)),
+            };
         }
         (self.slice.map(Object::Slice))
             .or_else(|| self.export.map(Object::Export))
@@ -260,7 +267,9 @@ pub fn write_service(out: &mut Vec<u8>, objects: ServiceObjects) {
     if let Some(service) = service {
         push_line(out, &SnapshotLine { overdue, ..SnapshotLine::new(Object::Service(service)) });
     }
-    slices.into_iter().for_each(|slice| write_object(out, Object::Slice(slice)));
+    for slice in slices {
+        write_object(out, Object::Slice(slice));
+    }
 }
 
 /// Appends the resolved hostnames of load balancers, if there are any.
@@ -345,30 +354,16 @@ pub fn read(directory: &Path, cluster: &Label) -> Result<Option<ClusterSnapshot>
 /// Reads only the UID that identifies the cluster. Returns `None` if there is no readable snapshot with a UID.
 pub fn read_cluster_uid(directory: &Path, cluster: &Label) -> Option<String> {
     let file = atomic::open(&path(directory, cluster)).ok()?;
-    let first: SnapshotLine = serde_json::from_str(&BufReader::new(file).lines().next()?.ok()?).ok()?;
+    let first_line = BufReader::new(file).lines().next()?.ok()?;
+    let first: SnapshotLine = serde_json::from_str(&first_line).ok()?;
     first.header.filter(|header| header.cluster == *cluster)?.uid
 }
 
 /// Reads a snapshot from a stream.
 fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot, SnapshotError> {
     let mut bytes = Vec::new();
-    let mut read_line = |bytes: &mut Vec<u8>| {
-        bytes.clear();
-        let length = file.read_until(b'\n', bytes).map_err(SnapshotError::Unreadable)?;
-        Ok(length > 0 && bytes.ends_with(b"\n"))
-    };
-    read_line(&mut bytes)?;
-    let FormatLine { header: FormatHeader { format } } =
-        serde_json::from_slice(&bytes).map_err(|_| SnapshotError::NotASnapshot)?;
-    if format != FORMAT {
-        return Err(SnapshotError::Format(format));
-    }
-    let invalid = |line, error: serde_json::Error| SnapshotError::InvalidLine { line, message: error.to_string() };
-    let first: SnapshotLine = serde_json::from_slice(&bytes).map_err(|error| invalid(1, error))?;
-    let header = first.header.ok_or(SnapshotError::NotASnapshot)?;
-    if header.cluster != *cluster {
-        return Err(SnapshotError::OtherCluster(header.cluster));
-    }
+    read_line(&mut file, &mut bytes)?;
+    let header = parse_header(&bytes, cluster)?;
     let mut snapshot = ClusterSnapshot {
         header,
         hostnames: ResolvedHostnames::new(),
@@ -377,6 +372,7 @@ fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot,
         health: Vec::new(),
         waits: Vec::new(),
     };
+
     let mut digest = Context::new(&SHA256);
     let mut lines = 0;
     // Invalid JSON is most likely the result of damage. The checksum decides which error is reported.
@@ -384,7 +380,7 @@ fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot,
     loop {
         digest.update(&bytes);
         lines += 1;
-        if !read_line(&mut bytes)? {
+        if !read_line(&mut file, &mut bytes)? {
             return Err(SnapshotError::Truncated);
         }
         match serde_json::from_slice::<SnapshotLine>(&bytes) {
@@ -397,9 +393,36 @@ fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot,
                 };
             }
             Ok(line) => snapshot.add(line),
-            Err(error) => first_error = first_error.or(Some(invalid(lines + 1, error))),
+            Err(error) => first_error = first_error.or(Some(invalid_line(lines + 1, error))),
         }
     }
+}
+
+/// Replaces `bytes` with the next line of `file`. Returns false if the file ends before the line does.
+fn read_line(file: &mut impl BufRead, bytes: &mut Vec<u8>) -> Result<bool, SnapshotError> {
+    bytes.clear();
+    file.read_until(b'\n', bytes).map_err(SnapshotError::Unreadable)?;
+    Ok(bytes.ends_with(b"\n"))
+}
+
+/// Parses the first line of the snapshot of `cluster`.
+fn parse_header(line: &[u8], cluster: &Label) -> Result<SnapshotHeader, SnapshotError> {
+    // The format is checked first, because the other fields may differ in another format.
+    let FormatLine { header: FormatHeader { format } } =
+        serde_json::from_slice(line).map_err(|_| SnapshotError::NotASnapshot)?;
+    if format != FORMAT {
+        return Err(SnapshotError::Format(format));
+    }
+    let first: SnapshotLine = serde_json::from_slice(line).map_err(|error| invalid_line(1, error))?;
+    let header = first.header.ok_or(SnapshotError::NotASnapshot)?;
+    if header.cluster != *cluster {
+        return Err(SnapshotError::OtherCluster(header.cluster));
+    }
+    Ok(header)
+}
+
+fn invalid_line(line: u64, error: serde_json::Error) -> SnapshotError {
+    SnapshotError::InvalidLine { line, message: error.to_string() }
 }
 
 impl ClusterSnapshot {
@@ -407,7 +430,11 @@ impl ClusterSnapshot {
         self.hostnames.extend(std::mem::take(&mut line.hostnames));
         self.health.append(&mut line.health);
         self.waits.append(&mut line.waits);
-        self.overdue.extend(line.service.as_ref().filter(|_| line.overdue).map(|service| service.key.clone()));
+        if line.overdue
+            && let Some(service) = &line.service
+        {
+            self.overdue.push(service.key.clone());
+        }
         self.objects.extend(line.into_object());
     }
 }
@@ -425,7 +452,8 @@ pub fn remove_abandoned_drafts(directory: &Path, now: SystemTime) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let is_draft = name.to_str().is_some_and(|name| name.starts_with('.') && name.ends_with(".draft"));
-        let age = entry.metadata().and_then(|data| data.modified()).ok().and_then(|at| now.duration_since(at).ok());
+        let modified = entry.metadata().and_then(|metadata| metadata.modified());
+        let age = modified.ok().and_then(|time| now.duration_since(time).ok());
         if is_draft && age.is_some_and(|age| age >= DRAFT_MAX_AGE) {
             let _ = fs::remove_file(entry.path());
         }

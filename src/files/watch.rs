@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use notify::event::{AccessKind, AccessMode, EventKind};
+use notify::event::{AccessKind, AccessMode, EventKind, ModifyKind};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -53,7 +53,8 @@ impl FileWatch {
             if has_event {
                 self.wait_until_quiet().await;
             }
-            if self.follow_paths().await || has_event || Instant::now() >= due {
+            let may_have_missed_events = self.follow_paths().await;
+            if may_have_missed_events || has_event || Instant::now() >= due {
                 return;
             }
         }
@@ -130,11 +131,7 @@ impl DirectoryWatch {
                 if event.as_ref().is_ok_and(|event| !is_change(event.kind)) {
                     return;
                 }
-                let is_directory_gone = |event: &notify::Event| {
-                    matches!(event.kind, EventKind::Remove(_) | EventKind::Modify(notify::event::ModifyKind::Name(_)))
-                        && event.paths.contains(&watched)
-                };
-                if event.as_ref().is_ok_and(is_directory_gone) {
+                if event.as_ref().is_ok_and(|event| removes_path(event, &watched)) {
                     gone.store(true, Ordering::Release);
                 }
                 changed.notify_one();
@@ -144,6 +141,12 @@ impl DirectoryWatch {
         }
         Ok(true)
     }
+}
+
+/// Reports whether `event` is the removal or renaming of `path`.
+fn removes_path(event: &notify::Event, path: &Path) -> bool {
+    matches!(event.kind, EventKind::Remove(_) | EventKind::Modify(ModifyKind::Name(_)))
+        && event.paths.iter().any(|affected| affected == path)
 }
 
 /// Reports whether an event indicates a change. Opening files and closing them unchanged is no change,
