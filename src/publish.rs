@@ -42,38 +42,61 @@ pub struct Inputs {
     pub changes: Arc<Mailbox<ChangedServices>>,
 }
 
+/// Result of one attempt of a dry run.
+struct DryRunPlan {
+    /// Desired state of each name; empty if there are `pauses`.
+    names: Vec<(String, Desired)>,
+    /// Reasons why nothing may be written yet.
+    pauses: Vec<String>,
+    /// True if all clusters are synced. One with weight 0 causes no pause, but a name may have no other addresses.
+    is_synced: bool,
+}
+
+impl DryRunPlan {
+    /// Computes the objects from the current data, as if none were stored.
+    fn new(state: &Inspector<'_>, reader: &TableReader) -> DryRunPlan {
+        let knowledge = Knowledge::new(state);
+        let mut names = Vec::new();
+        if knowledge.pauses.is_empty() {
+            for name in all_names(state) {
+                let desired = records::desired(state, reader, &knowledge, &name, &Content::default());
+                names.push((name, desired));
+            }
+        }
+        let is_synced = state.control.config().clusters_with_ids().all(|(id, _)| state.control.cluster(id).is_synced);
+        DryRunPlan { names, pauses: knowledge.pauses, is_synced }
+    }
+
+    /// Reports whether no name waits for a cluster, for the addresses of a load balancer, or for a region.
+    fn is_final(&self) -> bool {
+        let mut states = self.names.iter().map(|(_, desired)| desired);
+        self.is_synced && !states.any(|desired| matches!(desired, Desired::Held(Hold::Resolving | Hold::NoRegion(_))))
+    }
+}
+
 /// Waits until the clusters are synced, and prints the objects as YAML. Names that would not be written appear as comments.
 pub async fn dry_run(Inputs { server, reader, .. }: Inputs) -> Result<(), String> {
     let config = server.config.load().config.clone();
     let sync_deadline = Instant::now() + config.limits.sync_wait;
-    let mut synced_at = None;
-    let names = loop {
+    let mut unpaused_at = None;
+    let plan = loop {
         let reader = reader.clone();
-        let plan = server.reports.inspector.inspect(move |state| {
-            let knowledge = Knowledge::new(state);
-            let names = all_names(state).into_iter().filter(|_| knowledge.pauses.is_empty());
-            let desired =
-                |name: String| (records::desired(state, &reader, &knowledge, &name, &Content::default()), name);
-            // A cluster with weight 0 causes no pause, but a name may have no other addresses.
-            let is_synced =
-                state.control.config().clusters_with_ids().all(|(id, _)| state.control.cluster(id).is_synced);
-            (names.map(desired).collect::<Vec<_>>(), knowledge.pauses, is_synced)
-        });
-        let (names, pauses, is_synced) = plan.await.ok_or("the server has stopped")?;
-        let may_change = |(desired, _): &_| matches!(desired, Desired::Held(Hold::Resolving | Hold::NoRegion(_)));
-        if !pauses.is_empty() && Instant::now() > sync_deadline {
-            return Err(format!("{}; `signpost diagnose` shows why", pauses.join(", ")));
-        } else if pauses.is_empty()
-            && (is_synced && !names.iter().any(may_change)
-                || synced_at.get_or_insert(Instant::now()).elapsed() > DRY_RUN_LOOKUP_WAIT)
-        {
-            break names;
+        let inspected = server.reports.inspector.inspect(move |state| DryRunPlan::new(state, &reader));
+        let plan = inspected.await.ok_or("the server has stopped")?;
+        if plan.pauses.is_empty() {
+            let waited = unpaused_at.get_or_insert_with(Instant::now).elapsed();
+            if plan.is_final() || waited > DRY_RUN_LOOKUP_WAIT {
+                break plan;
+            }
+        } else if Instant::now() > sync_deadline {
+            return Err(format!("{}; `signpost diagnose` shows why", plan.pauses.join(", ")));
         }
         sleep(DRY_RUN_INTERVAL).await;
     };
+
     let namespace = config.publish.as_ref().map_or_else(default_label, |publish| publish.namespace.clone());
     let mut text = String::new();
-    for (desired, name) in names {
+    for (name, desired) in plan.names {
         match desired {
             Desired::Present { content, .. } => {
                 let yaml = serde_saphyr::to_string(&content.to_object(&name, &namespace));
@@ -97,8 +120,8 @@ fn names_of(key: &FederatedKey, config: &Config) -> Vec<String> {
         }
         FederatedKey::Service(key) => {
             let zones = config.zones.iter().filter(|zone| zone.schema == Schema::Federation);
-            let name = |zone: String| format!("{}.{}.{}", key.name, key.namespace, zone.trim_end_matches('.'));
-            zones.map(|zone| name(zone.name.to_string())).collect()
+            let zone_names = zones.map(|zone| zone.name.to_string());
+            zone_names.map(|zone| format!("{}.{}.{}", key.name, key.namespace, zone.trim_end_matches('.'))).collect()
         }
     }
 }

@@ -45,8 +45,8 @@ impl Knowledge {
             complete_until: Some(state.now),
             gaps: DataGaps::default(),
         };
-        let mut clusters = 0_usize;
-        let mut lost = 0;
+        let mut cluster_count = 0_usize;
+        let mut lost_count = 0;
         for (id, cluster) in config.clusters_with_ids().filter(|(_, cluster)| cluster.export != ExportRule::Nothing) {
             let tracked = control.cluster(id);
             let knows_drains = tracked.has_listed_directives || !ObjectKind::Directive.is_read_from(cluster);
@@ -56,6 +56,7 @@ impl Knowledge {
             let is_stuck = tracked.snapshot_time().is_some()
                 && state.now.0 >= MAX_WAIT_FOR_FAILING_LISTS
                 && state.source(id).conditions().errors().next().is_some();
+
             // With weight 0, the operator has declared that the cluster's addresses are not wanted.
             match (is_listed || cluster.weight == 0, is_lost || is_stuck) {
                 (false, false) => knowledge.pauses.push(format!("{}: not synced", cluster.name)),
@@ -63,26 +64,37 @@ impl Knowledge {
                 // A snapshot may be older than the objects, so it only counts once the API server seems to be down.
                 (false, true) | (true, _) => {}
             }
-            let contact = is_listed.then(|| last_contact(state, id, cluster)).flatten();
+
+            let contact = if is_listed { last_contact(state, id, cluster) } else { None };
+            // `None` is less than any time, so one incomplete cluster decides.
             knowledge.complete_until = knowledge.complete_until.min(contact);
             if cluster.weight > 0 && cluster.source.is_api_server() {
                 let is_silent = state.source(id).last_contact().is_none_or(|at| at + MAX_CONTACT_AGE < state.now);
                 knowledge.gaps.certain += usize::from(is_lost || is_stuck);
                 knowledge.gaps.possible += usize::from(is_lost || is_stuck || is_silent);
             }
-            (clusters, lost) = (clusters + 1, lost + usize::from(is_lost && cluster.weight > 0));
+            cluster_count += 1;
+            if is_lost && cluster.weight > 0 {
+                lost_count += 1;
+            }
         }
+
         if config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed) {
             knowledge.pauses.push("clusterSecrets: not synced".to_owned());
         }
         // If half of the API servers seem to fail, or both of two, the network of this instance is the likely cause.
-        if 2 * lost >= clusters.max(1) && (lost, clusters) != (1, 2) {
+        let is_one_of_two = lost_count == 1 && cluster_count == 2;
+        if 2 * lost_count >= cluster_count.max(1) && !is_one_of_two {
             knowledge.pauses.push("too many API servers do not respond".to_owned());
         }
         if control.health().is_some_and(HealthMonitor::has_only_failures) {
             knowledge.pauses.push("no probed address works".to_owned());
         }
         knowledge
+    }
+
+    pub fn is_unsynced(&self, cluster: &str) -> bool {
+        self.unsynced.iter().any(|unsynced| unsynced.as_str() == cluster)
     }
 }
 
@@ -118,27 +130,37 @@ impl CatchUp {
                 outdated.push(cluster.name.clone());
                 continue;
             }
-            let noticed = self.contacts.entry(cluster.name.clone()).or_insert(Some(state.now));
-            // After an outage, the kinds return one by one.
-            let is_incomplete = || {
-                state.source(id).conditions().errors().next().is_some()
-                    || control.pending_work().is_some()
-                    || control.index().held_deletions().iter().any(|held| held.cluster == id)
-            };
-            let wait = || if is_incomplete() { MAX_WAIT_FOR_FAILING_LISTS } else { SETTLING_TIME };
-            *noticed = noticed.filter(|at| state.now < *at + wait());
-            outdated.extend(noticed.map(|_| cluster.name.clone()));
+
+            // The contact concerned one kind of object. The changes of the other kinds need some time to arrive.
+            let waiting_since = self.contacts.entry(cluster.name.clone()).or_insert(Some(state.now));
+            let Some(noticed_at) = *waiting_since else { continue };
+            let wait = if is_catching_up(state, id) { MAX_WAIT_FOR_FAILING_LISTS } else { SETTLING_TIME };
+            if state.now < noticed_at + wait {
+                outdated.push(cluster.name.clone());
+            } else {
+                *waiting_since = None;
+            }
         }
         outdated
     }
 }
 
+/// Reports whether data of a cluster is known to be outstanding. After an outage, its kinds return one by one.
+fn is_catching_up(state: &Inspector<'_>, id: ClusterId) -> bool {
+    state.source(id).conditions().errors().next().is_some()
+        || state.control.pending_work().is_some()
+        || state.control.index().held_deletions().iter().any(|held| held.cluster == id)
+}
+
 /// Returns the time of the last contact with a cluster, or `None` if it has host names that this instance may not read.
 fn last_contact(state: &Inspector<'_>, id: ClusterId, cluster: &ClusterConfig) -> Option<Moment> {
-    let source = state.source(id);
-    let hides_names = |kind: &ObjectKind| kind.spec().requirement == Requirement::Hosts && source.is_forbidden(*kind);
-    match cluster.source.is_api_server() {
-        true => source.last_contact().filter(|_| !cluster.kinds().iter().any(hides_names)),
-        false => Some(state.now),
+    if !cluster.source.is_api_server() {
+        return Some(state.now);
     }
+    let source = state.source(id);
+    let hides_names = cluster
+        .kinds()
+        .into_iter()
+        .any(|kind| kind.spec().requirement == Requirement::Hosts && source.is_forbidden(kind));
+    if hides_names { None } else { source.last_contact() }
 }

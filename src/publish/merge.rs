@@ -23,10 +23,29 @@ pub struct KnownCluster {
     pub is_drained: bool,
 }
 
+/// Cluster that has addresses for a name, with its position on the ladder.
+struct RankedCluster<'a> {
+    name: &'a str,
+    part: ClusterPart,
+    /// Preference among the clusters on the same step. The lower place wins.
+    place: u8,
+}
+
+impl RankedCluster<'_> {
+    /// Returns the key by which clusters are compared. The lowest one is the best.
+    fn rank(&self) -> (u8, u8) {
+        (self.part.step, self.place)
+    }
+}
+
 /// Adds `addresses` of a cluster to `parts`, with the other facts of `part`.
 pub fn add(parts: &mut ClusterParts, cluster: &str, part: &ClusterPart, addresses: impl IntoIterator<Item = IpAddr>) {
-    let empty = || ClusterPart { addresses: BTreeSet::new(), step: part.step.min(DEGRADED), ..part.clone() };
-    parts.entry(cluster.to_owned()).or_insert_with(empty).addresses.extend(addresses);
+    let entry = parts.entry(cluster.to_owned()).or_insert_with(|| ClusterPart {
+        addresses: BTreeSet::new(),
+        step: part.step.min(DEGRADED),
+        ..part.clone()
+    });
+    entry.addresses.extend(addresses);
 }
 
 /// Returns the parts that an object should have. `selected` is the choice of the record table among the `known` clusters.
@@ -41,38 +60,33 @@ pub fn merge(
     if names.iter().all(|name| !is_outdated(name) || selected.get(*name) == stored.get(*name)) {
         return selected.clone();
     }
+
     let mut ranked = Vec::new();
     for name in names {
-        let own = known.get(name);
-        // Within a step, the lower place wins.
-        let (part, place) = match (own, stored.get(name)) {
-            (_, Some(stored)) if is_outdated(name) => (probed(inherit(stored, own), own), 0),
+        let current = known.get(name);
+        let (part, place) = match (current, stored.get(name)) {
+            (_, Some(stored)) if is_outdated(name) => (inherit(stored, current), 0),
             // The cluster may be a standby, or may have been removed. It only replaces clusters that fail.
-            (Some(known), None) if is_outdated(name) => {
-                (probed(ClusterPart { step: known.part.step.max(RESERVE), ..known.part.clone() }, own), 2)
+            (Some(current), None) if is_outdated(name) => {
+                (ClusterPart { step: current.part.step.max(RESERVE), ..current.part.clone() }, 2)
             }
-            (Some(known), _) => {
-                let is_chosen = selected.contains_key(name) || stored.contains_key(name) && !known.is_drained;
-                (probed(known.part.clone(), own), u8::from(known.part.step > WORKING && !is_chosen))
+            (Some(current), _) => {
+                let is_chosen = selected.contains_key(name) || (stored.contains_key(name) && !current.is_drained);
+                let place = if current.part.step > WORKING && !is_chosen { 1 } else { 0 };
+                (current.part.clone(), place)
             }
             (None, _) => continue,
         };
-        ranked.extend((!part.addresses.is_empty()).then_some(((part.step, place), name, part)));
-    }
-    let active = ranked.iter().map(|(rank, _, part)| (*rank, part.group)).min();
-    let mut parts = ClusterParts::new();
-    if ranked.iter().all(|(_, name, _)| is_outdated(name) && !stored.contains_key(*name)) {
-        return parts;
-    }
-    ranked.retain(|(_, _, part)| active.is_some_and(|(_, group)| part.group == group));
-    for v4 in [true, false] {
-        let is_of_family = |address: &IpAddr| address.is_ipv4() == v4;
-        let family = ranked.iter().filter(|(_, _, part)| part.addresses.iter().any(is_of_family));
-        let best = family.clone().map(|(rank, _, _)| *rank).min();
-        for (_, name, part) in family.filter(|(rank, _, _)| Some(*rank) == best) {
-            add(&mut parts, name, part, part.addresses.iter().copied().filter(is_of_family));
+        let part = apply_probes(part, current);
+        if !part.addresses.is_empty() {
+            ranked.push(RankedCluster { name, part, place });
         }
     }
+    if ranked.iter().all(|cluster| is_outdated(cluster.name) && !stored.contains_key(cluster.name)) {
+        return ClusterParts::new();
+    }
+
+    let mut parts = choose_best(ranked);
     // An outdated cluster may be dead without a probe that shows it. So it displaces no cluster that still works.
     if parts.keys().all(|name| is_outdated(name)) {
         for (name, part) in selected.iter().filter(|(name, _)| !is_outdated(name) && stored.contains_key(*name)) {
@@ -84,23 +98,43 @@ pub fn merge(
     parts
 }
 
-/// Returns the stored part of an outdated cluster. The addresses behind its host names do not come from the cluster.
-fn inherit(stored: &ClusterPart, own: Option<&KnownCluster>) -> ClusterPart {
-    let is_same = |own: &&ClusterPart| {
-        !own.hostnames.is_empty() && own.hostnames == stored.hostnames && !own.addresses.is_empty()
-    };
-    let own = own.map(|own| &own.part);
-    let failing_step = own.map_or(Step::Failing.number(), |own| own.step.max(DEGRADED));
+/// Returns the addresses that get the traffic. The best cluster decides which group of the name's order is active. Within
+/// that group, each address family uses its own best clusters.
+fn choose_best(mut ranked: Vec<RankedCluster<'_>>) -> ClusterParts {
+    let active_group = ranked.iter().map(|cluster| (cluster.rank(), cluster.part.group)).min().map(|(_, group)| group);
+    ranked.retain(|cluster| Some(cluster.part.group) == active_group);
+
+    let mut parts = ClusterParts::new();
+    for v4 in [true, false] {
+        let with_family = ranked.iter().filter(|cluster| cluster.part.family(v4).next().is_some());
+        let best_rank = with_family.clone().map(RankedCluster::rank).min();
+        for cluster in with_family.filter(|cluster| Some(cluster.rank()) == best_rank) {
+            add(&mut parts, cluster.name, &cluster.part, cluster.part.family(v4));
+        }
+    }
+    parts
+}
+
+/// Returns the `stored` part of an outdated cluster, with the facts from `known` that do not depend on the cluster's data.
+fn inherit(stored: &ClusterPart, known: Option<&KnownCluster>) -> ClusterPart {
+    let known = known.map(|known| &known.part);
+    // This instance resolves the host names of load balancers itself, so its addresses for the same names are current.
+    let resolved = known.filter(|known| {
+        !known.hostnames.is_empty() && known.hostnames == stored.hostnames && !known.addresses.is_empty()
+    });
+    // The object does not distinguish the steps from `DEGRADED` on.
+    let failing_step = known.map_or(Step::Failing.number(), |known| known.step.max(DEGRADED));
     let step = if stored.step < DEGRADED { stored.step } else { failing_step };
-    ClusterPart { addresses: own.filter(is_same).unwrap_or(stored).addresses.clone(), step, ..stored.clone() }
+    ClusterPart { addresses: resolved.unwrap_or(stored).addresses.clone(), step, ..stored.clone() }
 }
 
 /// Removes the dead addresses of a part. If it has no others, they stay, and the part moves down the ladder.
-fn probed(part: ClusterPart, own: Option<&KnownCluster>) -> ClusterPart {
-    match own {
-        Some(own) if part.addresses.is_subset(&own.dead) => ClusterPart { step: own.part.step.max(DEGRADED), ..part },
-        Some(own) => ClusterPart { addresses: &part.addresses - &own.dead, ..part },
-        None => part,
+fn apply_probes(part: ClusterPart, known: Option<&KnownCluster>) -> ClusterPart {
+    let Some(known) = known else { return part };
+    if part.addresses.is_subset(&known.dead) {
+        ClusterPart { step: known.part.step.max(DEGRADED), ..part }
+    } else {
+        ClusterPart { addresses: &part.addresses - &known.dead, ..part }
     }
 }
 

@@ -56,6 +56,13 @@ pub struct ClusterPart {
     pub weight: Option<u16>,
 }
 
+impl ClusterPart {
+    /// Returns the IPv4 addresses if `v4` is true, or else the IPv6 addresses.
+    pub(super) fn family(&self, v4: bool) -> impl Iterator<Item = IpAddr> {
+        self.addresses.iter().copied().filter(move |address| address.is_ipv4() == v4)
+    }
+}
+
 /// Item of `spec.endpoints`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -105,6 +112,11 @@ pub fn object_name(name: &str) -> String {
     name.strip_prefix("*.").map_or_else(|| name.to_owned(), |parent| format!("{parent}{WILDCARD_SUFFIX}"))
 }
 
+/// Returns the domain name for which an object stands. It is the inverse of [`object_name`].
+fn domain_name(object_name: &str) -> String {
+    object_name.strip_suffix(WILDCARD_SUFFIX).map_or_else(|| object_name.to_owned(), |parent| format!("*.{parent}"))
+}
+
 /// DNSEndpoint in the API server.
 #[derive(Debug, Clone)]
 pub struct StoredObject {
@@ -123,24 +135,28 @@ impl StoredObject {
     pub fn decode(encoded: &EncodedObject) -> Result<(String, StoredObject), String> {
         let object: Value = serde_json::from_slice(encoded.bytes()).map_err(|error| error.to_string())?;
         let metadata = &object["metadata"];
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let annotation = |key: &str| text(&metadata["annotations"][key]);
-        let content = (metadata["labels"][LABEL] == "true").then(|| Content {
+        let annotations = &metadata["annotations"];
+        let is_published = metadata["labels"][LABEL] == "true";
+        let content = is_published.then(|| Content {
             sets: Vec::deserialize(&object["spec"]["endpoints"]).unwrap_or_default(),
-            clusters: serde_json::from_str(&annotation(CLUSTERS_ANNOTATION)).unwrap_or_default(),
-            failing: annotation(FAILING_ANNOTATION).split_terminator(',').map(str::to_owned).collect(),
+            clusters: serde_json::from_str(text(&annotations[CLUSTERS_ANNOTATION])).unwrap_or_default(),
+            failing: text(&annotations[FAILING_ANNOTATION]).split_terminator(',').map(str::to_owned).collect(),
         });
-        let name = text(&metadata["name"]);
-        let name = name.strip_suffix(WILDCARD_SUFFIX).map_or(name.clone(), |parent| format!("*.{parent}"));
-        let uid = text(&metadata["uid"]);
-        let resource_version = text(&metadata["resourceVersion"]);
         let observed = object["status"]["observedGeneration"].as_u64();
-        let unobserved_generation = metadata["generation"].as_u64().filter(|generation| Some(*generation) != observed);
-        Ok((
-            name,
-            StoredObject { uid, resource_version, content, unobserved_generation, write: annotation(WRITE_ANNOTATION) },
-        ))
+        let stored = StoredObject {
+            uid: text(&metadata["uid"]).to_owned(),
+            resource_version: text(&metadata["resourceVersion"]).to_owned(),
+            content,
+            unobserved_generation: metadata["generation"].as_u64().filter(|generation| Some(*generation) != observed),
+            write: text(&annotations[WRITE_ANNOTATION]).to_owned(),
+        };
+        Ok((domain_name(text(&metadata["name"])), stored))
     }
+}
+
+/// Returns a JSON string, or an empty text for other values.
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
 }
 
 /// Returns the error of a list of DNSEndpoints, with the remedy for the usual ones.
@@ -198,7 +214,8 @@ impl ObjectStore {
         object
     }
 
-    /// Returns the last write of another process. It covers the results of all earlier calls of [`Self::objects`].
+    /// Returns the time of the last write of another process. No object from an earlier call of [`Self::objects`] was written
+    /// by another process after this time.
     pub fn other_write(&self) -> MutexGuard<'_, Option<OtherWrite>> {
         self.other_write.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -206,11 +223,12 @@ impl ObjectStore {
     /// Records the change of an object, if another instance has made it.
     fn observe(&self, before: Option<&Arc<StoredObject>>, after: Option<&Arc<StoredObject>>) {
         let before = before.map_or("", |object| object.write.as_str());
-        let is_other = match after.map(|object| object.write.as_str()) {
+        let is_by_other_process = match after.map(|object| object.write.as_str()) {
             Some(write) => !write.is_empty() && write != before && !write.starts_with(&self.process),
+            // A deletion carries no annotation, but only the leader deletes.
             None => !before.is_empty() && !self.is_leader.load(Relaxed),
         };
-        if is_other {
+        if is_by_other_process {
             let is_starting = self.is_starting.load(Relaxed);
             *self.other_write() =
                 Some(if is_starting { OtherWrite::BeforeStart } else { OtherWrite::Before(Instant::now()) });
@@ -221,6 +239,7 @@ impl ObjectStore {
         self.objects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Applies a watch event. `exists` is false for a deletion.
     fn apply(&self, encoded: &EncodedObject, exists: bool) -> Result<(), ApiError> {
         let (name, object) = StoredObject::decode(encoded).map_err(ApiError::Protocol)?;
         if let Ok(objects) = &mut *self.objects() {
@@ -246,7 +265,9 @@ impl ReflectorStore for ObjectStore {
         let empty = Objects::new();
         let before = objects.as_ref().unwrap_or(&empty);
         let all = BTreeSet::from_iter(before.keys().chain(list.keys()).cloned());
-        all.iter().for_each(|name| self.observe(before.get(name), list.get(name)));
+        for name in &all {
+            self.observe(before.get(name), list.get(name));
+        }
         *objects = Ok(list);
         self.is_starting.store(false, Relaxed);
         self.changed.update(|names| names.extend(all));

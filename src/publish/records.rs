@@ -69,36 +69,42 @@ pub fn desired(
     stored: &Content,
 ) -> Desired {
     let config = state.control.config();
-    // A wildcard can match the name too.
-    let is_own = |service: &ServiceExplanation| names_of(&service.key, config).iter().any(|own| own == name);
-    let service = look_up(reader, name).filter(is_own);
-    let own = match &service {
+    // A wildcard can match the name too, but has an object of its own.
+    let service =
+        look_up(reader, name).filter(|service| names_of(&service.key, config).iter().any(|owned| owned == name));
+    let local = match &service {
         Some(service) if service.is_static => return Desired::Absent,
-        Some(service) => OwnData::new(state, service, &stored.failing),
-        None => OwnData::default(),
+        Some(service) => LocalData::new(state, service, &stored.failing),
+        None => LocalData::default(),
     };
-    if service.as_ref().is_some_and(|service| keeps_standby(service, &own.unconfirmed, stored)) {
+    if service.as_ref().is_some_and(|service| keeps_standby(service, &local.unconfirmed, stored)) {
         return Desired::Present { content: stored.clone(), awaits_verdict: true, hold: None };
     }
-    let has_part =
-        |name: &&Label| [&own.selected, &stored.clusters].iter().any(|parts| parts.contains_key(name.as_str()));
-    let mut clusters = own.selected.clone();
-    let mut failing = own.failing;
-    let mut ttl = own.ttl;
+
+    // If a cluster with outdated data matters for this name, its part comes from the stored object.
+    let outdated_cluster = knowledge.unsynced.iter().find(|cluster| {
+        local.selected.contains_key(cluster.as_str()) || stored.clusters.contains_key(cluster.as_str())
+    });
+    let mut clusters = local.selected.clone();
+    let mut ttl = local.ttl;
     let mut hold = None;
-    if let Some(cluster) = knowledge.unsynced.iter().find(has_part) {
-        let is_outdated = |name: &str| knowledge.unsynced.iter().any(|cluster| cluster.as_str() == name);
-        clusters = merge::merge(&own.clusters, &own.selected, &stored.clusters, is_outdated);
+    if let Some(cluster) = outdated_cluster {
+        clusters = merge::merge(&local.clusters, &local.selected, &stored.clusters, |name| knowledge.is_unsynced(name));
         if clusters.is_empty() {
             return Desired::Held(Hold::Unsynced(cluster.clone()));
         }
         // An annotation in the cluster may have set the TTL.
         ttl = stored.sets.first().map_or(ttl, |set| set.ttl);
-        hold = (clusters != own.selected || ttl != own.ttl).then(|| Hold::Unsynced(cluster.clone()));
+        if clusters != local.selected || ttl != local.ttl {
+            hold = Some(Hold::Unsynced(cluster.clone()));
+        }
     }
+    // Failing endpoints that this instance does not probe may belong to an outdated cluster, so they stay listed.
+    let mut failing = local.failing;
     if !knowledge.unsynced.is_empty() {
-        failing.extend(stored.failing.difference(&own.probed).cloned());
+        failing.extend(stored.failing.difference(&local.probed).cloned());
     }
+
     let mut content = Content { sets: Vec::new(), clusters, failing };
     for (v4, record_type) in [(true, "A"), (false, "AAAA")] {
         let empty =
@@ -108,8 +114,10 @@ pub fn desired(
             Err(hold) => return Desired::Held(hold),
         }
     }
+
     let unresolved = service.as_ref().and_then(|service| {
         let hostnames = state.control.hostnames().without_addresses(state.control.shared_key(&service.key));
+        // A lookup that is still running takes precedence over one that has failed.
         hostnames.min_by_key(|(_, has_failed)| *has_failed)
     });
     match unresolved {
@@ -117,20 +125,18 @@ pub fn desired(
         Some((hostname, true)) if content.sets.is_empty() => Desired::Held(Hold::Unresolved(hostname.to_owned())),
         _ if content.sets.is_empty() => Desired::Absent,
         _ if name.replace('*', WILDCARD_REPLACEMENT).len() > MAX_NAME_LENGTH => Desired::Held(Hold::TooLong),
-        _ => Desired::Present { content, awaits_verdict: !own.unconfirmed.is_empty(), hold },
+        _ => Desired::Present { content, awaits_verdict: !local.unconfirmed.is_empty(), hold },
     }
 }
 
-/// Reports whether the primary may be dead, which only the stored object knows. Until a probe decides, the standby stays.
+/// Reports whether the `stored` object must keep its standby cluster. That is the case if the object lists all addresses of
+/// the active clusters as failing, and no probe of this instance has reached one of them yet (`unconfirmed`).
 fn keeps_standby(service: &ServiceExplanation, unconfirmed: &[IpAddr], stored: &Content) -> bool {
-    let is_unconfirmed = |candidate: &CandidateExplanation| {
-        candidate.view.iter().flat_map(|view| &view.addresses).all(|address| unconfirmed.contains(address))
-    };
-    let is_stored_standby = |candidate: &CandidateExplanation| {
-        candidate.role.band == Err(Omission::Standby) && stored.clusters.contains_key(&candidate.name)
-    };
-    let mut active = service.candidates.iter().filter(|candidate| candidate.role.band.is_ok());
-    active.all(is_unconfirmed) && service.candidates.iter().any(is_stored_standby)
+    let active = service.candidates.iter().filter(|candidate| candidate.role.band.is_ok());
+    let mut active_addresses = active.flat_map(|candidate| &candidate.view).flat_map(|view| &view.addresses);
+    let mut standbys = service.candidates.iter().filter(|candidate| candidate.role.band == Err(Omission::Standby));
+    active_addresses.all(|address| unconfirmed.contains(address))
+        && standbys.any(|standby| stored.clusters.contains_key(&standby.name))
 }
 
 /// Returns the service that answers external queries for `name`.
@@ -146,7 +152,7 @@ fn look_up(reader: &TableReader, name: &str) -> Option<ServiceExplanation> {
 
 /// State of a name according to the record table and the probes of this instance.
 #[derive(Default)]
-struct OwnData {
+struct LocalData {
     /// Clusters that the name's order permits.
     clusters: BTreeMap<String, KnownCluster>,
     /// Clusters and addresses that get the traffic.
@@ -160,39 +166,48 @@ struct OwnData {
     unconfirmed: Vec<IpAddr>,
 }
 
-impl OwnData {
+impl LocalData {
     /// Reads the state of `service`, whose stored object lists the endpoints `failing`.
-    fn new(state: &Inspector<'_>, service: &ServiceExplanation, failing: &BTreeSet<String>) -> OwnData {
-        let mut own = OwnData { ttl: service.ttl, ..OwnData::default() };
-        let down = own.read_probes(state, &service.key, failing);
+    fn new(state: &Inspector<'_>, service: &ServiceExplanation, failing: &BTreeSet<String>) -> LocalData {
+        let mut local = LocalData { ttl: service.ttl, ..LocalData::default() };
+        let down = local.read_probes(state, &service.key, failing);
         let backends = state.control.index().service(&service.key).map(|service| service.backends).unwrap_or_default();
         let is_weighted = routing(state.control.config()) == ProviderRouting::Route53Weighted;
         for candidate in service.candidates.iter().filter(|candidate| candidate.role.band != Err(Omission::Unlisted)) {
             let Some(view) = &candidate.view else { continue };
-            let family = |address: &IpAddr| usize::from(address.is_ipv6());
-            let is_unconfirmed = view.addresses.iter().all(|address| own.unconfirmed.contains(address));
+            let is_unconfirmed = view.addresses.iter().all(|address| local.unconfirmed.contains(address));
             let backends = backends.iter().filter(|backend| backend.cluster == candidate.cluster);
+            let addresses = view.addresses.iter().copied().filter(|address| service.families[family_index(address)]);
             let part = ClusterPart {
-                addresses: view.addresses.iter().copied().filter(|address| service.families[family(address)]).collect(),
+                addresses: addresses.collect(),
                 hostnames: backends.flat_map(|backend| &backend.hostnames).map(ToString::to_string).collect(),
                 step: if is_unconfirmed { Step::Failing } else { view.step }.number(),
                 group: view.group,
                 weight: is_weighted.then_some(view.weight),
             };
-            // A directive can override the probes.
-            let is_served = |address: &IpAddr| {
-                view.step <= Step::Reserve && view.addresses.contains(address) && !view.down[family(address)]
-            };
-            let dead = down.iter().filter(|address| !is_served(address)).chain(&own.unconfirmed).copied().collect();
-            own.clusters.insert(candidate.name.clone(), KnownCluster { part, dead, is_drained: candidate.weight == 0 });
+            // An address that fails its probes is not dead if a directive keeps it in service.
+            let is_in_service = view.step <= Step::Reserve;
+            let mut dead = BTreeSet::from_iter(local.unconfirmed.iter().copied());
+            for address in &down {
+                let is_served = is_in_service && view.addresses.contains(address) && !view.down[family_index(address)];
+                if !is_served {
+                    dead.insert(*address);
+                }
+            }
+            let is_drained = candidate.weight == 0;
+            local.clusters.insert(candidate.name.clone(), KnownCluster { part, dead, is_drained });
         }
-        for (v4, _) in [true, false].into_iter().zip(service.families).filter(|(_, exists)| *exists) {
-            for (candidate, addresses) in select(service, v4, &own.unconfirmed) {
-                let known = own.clusters.get(&candidate.name).expect("a selected cluster is listed and has a view");
-                merge::add(&mut own.selected, &candidate.name, &known.part, addresses);
+
+        for (v4, has_family) in [true, false].into_iter().zip(service.families) {
+            if !has_family {
+                continue;
+            }
+            for (candidate, addresses) in select(service, v4, &local.unconfirmed) {
+                let known = local.clusters.get(&candidate.name).expect("a selected cluster is listed and has a view");
+                merge::add(&mut local.selected, &candidate.name, &known.part, addresses);
             }
         }
-        own
+        local
     }
 
     /// Records the results of the probes, and returns the addresses whose verdicts are not up.
@@ -207,11 +222,10 @@ impl OwnData {
             let text = address.to_string();
             let is_up = probed.health() == Health::Up;
             let is_unconfirmed = stored.contains(&text) && is_up && probed.tally.up == 0 && probed.vote != Vote::Up;
-            let is_forced = |(id, _)| control.directives().service_effect(id, key).forced_up;
             let addresses = probed.probes.iter().map(|probe| probe.address);
             if !is_up {
                 down.extend(addresses);
-            } else if is_unconfirmed && !control.config().find_cluster(&address.cluster).is_some_and(is_forced) {
+            } else if is_unconfirmed && !is_forced_up(state, &address.cluster, key) {
                 self.unconfirmed.extend(addresses);
             }
             if is_unconfirmed || !is_up {
@@ -221,6 +235,17 @@ impl OwnData {
         }
         down
     }
+}
+
+/// Reports whether a directive forces the service `key` up in `cluster`.
+fn is_forced_up(state: &Inspector<'_>, cluster: &Label, key: &FederatedKey) -> bool {
+    let found = state.control.config().find_cluster(cluster);
+    found.is_some_and(|(id, _)| state.control.directives().service_effect(id, key).forced_up)
+}
+
+/// Returns the position of an address's family in arrays that have IPv4 first and IPv6 second.
+fn family_index(address: &IpAddr) -> usize {
+    usize::from(address.is_ipv6())
 }
 
 fn routing(config: &Config) -> ProviderRouting {
@@ -233,33 +258,44 @@ type Selected<'a> = (&'a CandidateExplanation, Vec<IpAddr>);
 /// Returns the clusters of an A (`v4`) or AAAA answer. Providers do not keep the order of records, so the addresses that an
 /// answer would list last are omitted, unless there are no others.
 fn select<'a>(service: &'a ServiceExplanation, v4: bool, unconfirmed: &[IpAddr]) -> Vec<Selected<'a>> {
-    let with = |omits_doubtful: bool| {
-        let addresses = |candidate: &'a CandidateExplanation| {
-            let view = candidate.view.as_ref().filter(|_| candidate.role.omission(v4).is_none())?;
-            let is_doubtful = |address| view.suspect || candidate.mass_unready || unconfirmed.contains(address);
-            let family = view.addresses.iter().filter(|address| address.is_ipv4() == v4);
-            let addresses: Vec<IpAddr> =
-                family.filter(|address| !omits_doubtful || !is_doubtful(*address)).copied().collect();
-            (!addresses.is_empty()).then_some((candidate, addresses))
-        };
-        service.candidates.iter().filter_map(addresses).collect::<Vec<_>>()
-    };
-    Some(with(true)).filter(|selected| !selected.is_empty()).unwrap_or_else(|| with(false))
+    let mut all = Vec::new();
+    let mut trusted = Vec::new();
+    for candidate in &service.candidates {
+        let Some(view) = &candidate.view else { continue };
+        let addresses = Vec::from_iter(view.addresses.iter().copied().filter(|address| address.is_ipv4() == v4));
+        if candidate.role.omission(v4).is_some() || addresses.is_empty() {
+            continue;
+        }
+        let confirmed = Vec::from_iter(addresses.iter().copied().filter(|address| !unconfirmed.contains(address)));
+        if !view.suspect && !candidate.mass_unready && !confirmed.is_empty() {
+            trusted.push((candidate, confirmed));
+        }
+        all.push((candidate, addresses));
+    }
+    if trusted.is_empty() { all } else { trusted }
 }
 
 /// Distributes the addresses of one family to sorted record sets, which are copies of `empty`.
 fn record_sets(empty: &RecordSet, parts: &ClusterParts, v4: bool, config: &Config) -> Result<Vec<RecordSet>, Hold> {
-    let family = |part: &ClusterPart| Vec::from_iter(part.addresses.iter().copied().filter(|ip| ip.is_ipv4() == v4));
-    let selected = config.clusters.iter().filter_map(|cluster| Some((cluster, parts.get(cluster.name.as_str())?)));
-    let selected = Vec::from_iter(selected.filter(|(_, part)| !family(part).is_empty()));
-    let weight = |cluster: &ClusterConfig, part: &ClusterPart| u32::from(part.weight.unwrap_or(cluster.weight));
-    let highest = selected.iter().map(|(cluster, part)| weight(cluster, part)).fold(MAX_WEIGHT, u32::max);
+    let mut selected = Vec::new();
+    for cluster in &config.clusters {
+        if let Some(part) = parts.get(cluster.name.as_str())
+            && part.family(v4).next().is_some()
+        {
+            let weight = u32::from(part.weight.unwrap_or(cluster.weight));
+            selected.push((cluster, part, weight));
+        }
+    }
+    // Weights are only scaled down if one of them exceeds the limit of Route 53.
+    let highest = selected.iter().map(|(_, _, weight)| *weight).fold(MAX_WEIGHT, u32::max);
+
+    // Clusters with the same set identifier and provider-specific property share a set.
     let mut sets = BTreeMap::<_, BTreeSet<IpAddr>>::new();
-    for (cluster, part) in selected {
+    for (cluster, part, weight) in selected {
         let identity = match routing(config) {
             ProviderRouting::Plain => (String::new(), None),
             ProviderRouting::Route53Weighted => {
-                let scaled = (weight(cluster, part) * MAX_WEIGHT).div_ceil(highest);
+                let scaled = (weight * MAX_WEIGHT).div_ceil(highest);
                 (cluster.name.to_string(), Some(("aws/weight", scaled.to_string())))
             }
             ProviderRouting::Route53Latency => {
@@ -267,15 +303,16 @@ fn record_sets(empty: &RecordSet, parts: &ClusterParts, v4: bool, config: &Confi
                 (region.to_owned(), Some(("aws/region", region.to_owned())))
             }
         };
-        sets.entry(identity).or_default().extend(family(part));
+        sets.entry(identity).or_default().extend(part.family(v4));
     }
-    let to_set = |((set_identifier, property), addresses): ((_, Option<(&str, _)>), BTreeSet<IpAddr>)| RecordSet {
+
+    let sets = sets.into_iter().take(MAX_RECORDS).map(|((set_identifier, property), addresses)| RecordSet {
         targets: addresses.iter().take(MAX_RECORDS).map(ToString::to_string).collect(),
         set_identifier,
         provider_specific: Vec::from_iter(property.map(|(name, value)| Property { name: name.to_owned(), value })),
         ..empty.clone()
-    };
-    Ok(sets.into_iter().take(MAX_RECORDS).map(to_set).collect())
+    });
+    Ok(sets.collect())
 }
 
 /// Returns the AWS region of a cluster, or the nearest one. Route 53 refuses the whole batch of changes if one has another
@@ -284,6 +321,7 @@ fn aws_region(cluster: &ClusterConfig, config: &Config) -> Option<&'static str> 
     let region = cluster.region.as_ref()?;
     let here = config.location.coordinates(region)?;
     let candidates = aws_regions().filter(|(name, _)| !name.starts_with("cn-") || **name == *region.0);
+    // `false` sorts first, so the cluster's own region wins over any distance.
     candidates
         .min_by_key(|(name, there)| (**name != *region.0, here.kilometers_to(*there), *name))
         .map(|(name, _)| name)

@@ -15,7 +15,7 @@ use serde_json::json;
 use signpost_core::metrics::Scrape;
 use signpost_core::model::{HostName, Moment};
 use signpost_core::settings::PublishConfig;
-use signpost_core::table::ChangedServices;
+use signpost_core::table::{ChangedServices, TableReader};
 use signpost_kube::{ApiClient, ApiError, Candidate, DataGaps, ErrorReason, KnownVersion, Reflector, Standing, Timing};
 use strum::VariantNames;
 use tokio::sync::watch;
@@ -24,9 +24,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::clusters::{CatchUp, Knowledge};
-use super::objects::{Content, DNS_ENDPOINTS, ObjectStore, Objects, StoredObject, describe_error, object_name};
+use super::objects::{Content, DNS_ENDPOINTS, ObjectStore, StoredObject, describe_error, object_name};
 use super::records::{self, Desired, Hold};
 use super::{Inputs, all_names, names_of};
+use crate::report::Inspector;
 use crate::source::access;
 use crate::source::status::SourceStatus;
 
@@ -55,11 +56,14 @@ pub async fn run(
     let client = signpost_kube::connect(CLIENT_NAME, access, None, Timing::default())
         .await
         .map_err(|error| error.to_string())?;
+
     let source = Arc::new(SourceStatus::new(std::time::Instant::now()));
     let connection = source.observe(api);
     let status = Arc::<Mutex<Status>>::default();
-    let scraped = (status.clone(), source.clone());
-    inputs.server.metrics.add_source(move |scrape| lock(&scraped.0).write_metrics(&scraped.1, scrape));
+    let scraped_status = status.clone();
+    let scraped_source = source.clone();
+    inputs.server.metrics.add_source(move |scrape| lock(&scraped_status).write_metrics(&scraped_source, scrape));
+
     let store = ObjectStore::new(&identity);
     let scopes = [(Some(settings.namespace.as_str()), KnownVersion::default())];
     let reflector = Reflector::new(&connection, &store, DNS_ENDPOINTS, &[], scopes, timing.page_size);
@@ -74,6 +78,7 @@ pub async fn run(
         catch_up: Arc::default(),
         gaps: watch::Sender::default(),
     };
+
     // An instance that must not write leaves the Lease to another one.
     let elect = async {
         while stop.run_until_cancelled(eligibility.wait_for(|is_eligible| *is_eligible)).await.is_some() {
@@ -82,10 +87,14 @@ pub async fn run(
             let gaps = Some(writer.gaps.subscribe());
             let candidate =
                 Candidate { client: client.kube.clone(), namespace, lease: LEASE, identity: &identity, gaps };
-            tokio::join!(candidate.run(resign.clone(), |standing| writer.set_standing(standing)), async {
+            let resign_when_ineligible = async {
                 resign.run_until_cancelled(eligibility.wait_for(|is_eligible| !*is_eligible)).await;
                 resign.cancel();
-            });
+            };
+            tokio::join!(
+                candidate.run(resign.clone(), |standing| writer.set_standing(standing)),
+                resign_when_ineligible
+            );
         }
     };
     let work =
@@ -120,6 +129,18 @@ enum Wait {
     Recheck,
 }
 
+impl Wait {
+    /// Returns the label `reason` of the metric of held names; `None` if the name does not count as held.
+    fn metric_label(&self) -> Option<&'static str> {
+        match self {
+            Wait::Held(hold) => Some(hold.into()),
+            Wait::Absent(_) => Some("unconfirmed_deletion"),
+            Wait::Failed(_) => Some("failed"),
+            Wait::Recheck => None,
+        }
+    }
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -141,14 +162,10 @@ impl Status {
             let help = "Failed lists, watches and writes of DNSEndpoints.";
             scrape.counter("signpost_publish_errors_total", help, &[("reason", reason.label())], source.errors(reason));
         }
-        let label = |wait: &Wait| match wait {
-            Wait::Held(hold) => Some(hold.into()),
-            Wait::Absent(_) => Some("unconfirmed_deletion"),
-            Wait::Failed(_) => Some("failed"),
-            Wait::Recheck => None,
-        };
-        let none = Hold::VARIANTS.iter().chain(&["unconfirmed_deletion", "failed"]).map(|reason| (*reason, 0_u64));
-        for (reason, count) in none.chain(self.waiting.values().filter_map(label).map(|reason| (reason, 1))) {
+        // The scrape adds up the values with equal labels. The zeros make each reason appear.
+        let zeros = Hold::VARIANTS.iter().chain(&["unconfirmed_deletion", "failed"]).map(|reason| (*reason, 0_u64));
+        let held_names = self.waiting.values().filter_map(Wait::metric_label).map(|reason| (reason, 1));
+        for (reason, count) in zeros.chain(held_names) {
             let help = "Names whose DNSEndpoint the leader does not bring up to date, by reason.";
             scrape.gauge("signpost_publish_names_held", help, &[("reason", reason)], count);
         }
@@ -179,6 +196,25 @@ struct Comparison {
     complete_until: Option<Moment>,
 }
 
+impl Comparison {
+    /// Computes the desired state of `name`, whose object in the API server is `stored`.
+    fn new(
+        name: String,
+        stored: Option<Arc<StoredObject>>,
+        state: &Inspector<'_>,
+        reader: &TableReader,
+        knowledge: &Knowledge,
+    ) -> Comparison {
+        // Objects of zones that the configuration does not have are left alone, like those of others.
+        let is_in_zone = HostName::parse(&name).is_ok_and(|host| state.control.config().zone_of(&host).is_some());
+        let stored = stored.filter(|_| is_in_zone);
+        let empty = Content::default();
+        let content = stored.as_ref().and_then(|stored| stored.content.as_ref()).unwrap_or(&empty);
+        let desired = records::desired(state, reader, knowledge, &name, content);
+        Comparison { name, stored, desired, now: state.now, complete_until: knowledge.complete_until }
+    }
+}
+
 impl Writer<'_> {
     /// Writes the names that change, while this instance leads. Reports to `is_eligible` whether it may lead.
     async fn run(&self, is_eligible: watch::Sender<bool>) {
@@ -196,9 +232,9 @@ impl Writer<'_> {
                 objects = self.store.changed.take() => backlog.extend(objects),
                 () = ready(()), if !backlog.is_empty() => names.extend(from_fn(|| backlog.pop_first()).take(BATCH_SIZE)),
                 _ = checks.tick() => {
+                    // Without names, this only updates the reasons for a pause.
                     self.compare(Vec::new()).await;
-                    let own = |objects: &Objects| objects.values().filter(|object| object.content.is_some()).count();
-                    let objects = self.store.objects().as_ref().map_or(0, own);
+                    let objects = self.count_published_objects();
                     let mut status = lock(self.status);
                     status.objects = objects;
                     // Otherwise, repeated failures of the first names would keep the others waiting.
@@ -210,7 +246,8 @@ impl Writer<'_> {
             }
             if !lock(self.status).may_write() {
                 lock(self.status).waiting.clear();
-                (is_following, backlog) = (false, BTreeSet::new());
+                is_following = false;
+                backlog.clear();
                 continue;
             }
             if changed.all || !is_following {
@@ -223,6 +260,14 @@ impl Writer<'_> {
         }
     }
 
+    /// Returns the number of objects in the API server that Signpost has written; 0 if they are unknown.
+    fn count_published_objects(&self) -> usize {
+        match &*self.store.objects() {
+            Ok(objects) => objects.values().filter(|object| object.content.is_some()).count(),
+            Err(_) => 0,
+        }
+    }
+
     /// Brings the objects of `names` up to date. Returns false if this instance has lost the right to write.
     async fn write_all(&self, names: Vec<String>) -> bool {
         for batch in names.chunks(BATCH_SIZE) {
@@ -232,6 +277,7 @@ impl Writer<'_> {
             if !lock(self.status).may_write() {
                 return false;
             }
+            // So many failures indicate an outage, which further requests would only prolong.
             if failures >= MAX_OPEN_WRITES {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
@@ -241,33 +287,43 @@ impl Writer<'_> {
 
     /// Returns the stored and desired states of `names`, and updates the reasons for a pause from the same data.
     async fn compare(&self, names: Vec<String>) -> Vec<Comparison> {
-        let with_objects =
-            |objects: &Objects| Vec::from_iter(names.into_iter().map(|name| (objects.get(&name).cloned(), name)));
-        let stored = self.store.objects().as_ref().map(with_objects).map_err(|error| format!("DNSEndpoints: {error}"));
-        let problem = stored.as_ref().err().cloned();
+        let mut stored = Vec::new();
+        let mut list_problem = None;
+        match &*self.store.objects() {
+            Ok(objects) => {
+                for name in names {
+                    let object = objects.get(&name).cloned();
+                    stored.push((name, object));
+                }
+            }
+            Err(error) => list_problem = Some(format!("DNSEndpoints: {error}")),
+        }
+        // This is read after the objects, so that it covers each write that they show.
+        let other_write = *self.store.other_write();
+
         let reader = self.inputs.reader.clone();
         let catch_up = self.catch_up.clone();
-        let other_write = *self.store.other_write();
         let inspected = self.inputs.server.reports.inspector.inspect(move |state| {
             let mut knowledge = Knowledge::new(state);
-            let empty = Content::default();
             knowledge.unsynced.extend(lock(&catch_up).outdated_clusters(state, other_write));
-            knowledge.complete_until = knowledge.complete_until.filter(|_| knowledge.unsynced.is_empty());
-            let compare = |(stored, name): (Option<Arc<StoredObject>>, String)| {
-                // Objects of zones that the configuration does not have are left alone, like those of others.
-                let is_in_zone =
-                    HostName::parse(&name).is_ok_and(|host| state.control.config().zone_of(&host).is_some());
-                let stored = stored.filter(|_| is_in_zone);
-                let content = stored.as_ref().and_then(|stored| stored.content.as_ref()).unwrap_or(&empty);
-                let desired = records::desired(state, &reader, &knowledge, &name, content);
-                Comparison { name, stored, desired, now: state.now, complete_until: knowledge.complete_until }
-            };
-            (Vec::from_iter(stored.into_iter().flatten().map(compare)), knowledge.pauses, knowledge.gaps)
+            if !knowledge.unsynced.is_empty() {
+                knowledge.complete_until = None;
+            }
+            let comparisons =
+                stored.into_iter().map(|(name, object)| Comparison::new(name, object, state, &reader, &knowledge));
+            (Vec::from_iter(comparisons), knowledge.pauses, knowledge.gaps)
         });
         let (comparisons, mut pauses, gaps) =
             inspected.await.unwrap_or((Vec::new(), vec!["stopping".to_owned()], DataGaps::default()));
+
         self.gaps.send_replace(gaps);
-        pauses.extend(problem);
+        pauses.extend(list_problem);
+        self.set_pauses(pauses);
+        comparisons
+    }
+
+    /// Records the reasons why this instance must not write, and reports them to the readiness check.
+    fn set_pauses(&self, pauses: Vec<String>) {
         let mut status = lock(self.status);
         match (status.pauses.is_empty(), pauses.is_empty()) {
             (true, false) if status.standing.leader_until.is_some() => {
@@ -279,13 +335,15 @@ impl Writer<'_> {
         status.pauses = pauses;
         let lease = status.standing.error.iter().map(|error| format!("Lease {LEASE}: {error}"));
         self.inputs.server.readiness.set_pauses(status.pauses.iter().cloned().chain(lease).collect());
-        comparisons
     }
 
+    /// Records whether this instance leads, as the election reports it.
     fn set_standing(&self, standing: Standing) {
         self.store.is_leader.store(standing.leader_until.is_some(), Relaxed);
         let before = std::mem::replace(&mut lock(self.status).standing, standing.clone());
-        if let (None, Some(error)) = (before.error, standing.error) {
+        if before.error.is_none()
+            && let Some(error) = standing.error
+        {
             warn!(lease = LEASE, namespace = %self.settings.namespace, error, "cannot read or write the Lease, retrying");
         }
         // Wakes the writer.
@@ -295,30 +353,35 @@ impl Writer<'_> {
     /// Sends the request that a name needs, if any, and records whether it has to wait. Returns true if the request failed.
     async fn write(&self, comparison: Comparison) -> bool {
         let name = comparison.name.clone();
-        let (before, may_write) = {
+        let before = {
             let status = lock(self.status);
-            (status.waiting.get(&name).cloned(), status.may_write())
+            if !status.may_write() {
+                return false;
+            }
+            status.waiting.get(&name).cloned()
         };
-        if !may_write {
-            return false;
-        }
+
         let generation = self.api.generation();
         let wait = match self.send(comparison, before.as_ref()).await {
             Ok(wait) => wait,
             Err(error) if error.code() == Some(409) => Some(Wait::Recheck),
             Err(error) => {
-                let wait = Some(Wait::Failed(error.reason()));
+                let failure = Wait::Failed(error.reason());
                 // An outage would otherwise cause one line per name.
-                if !lock(self.status).waiting.values().any(|other| Some(other) == wait.as_ref()) {
+                let is_logged = lock(self.status).waiting.values().any(|wait| *wait == failure);
+                if !is_logged {
                     warn!(name, error = error.to_string(), "cannot write DNSEndpoint, retrying");
                 }
                 self.source.count_error(error.reason());
                 self.api.renew(generation, &error).await;
-                wait
+                Some(failure)
             }
         };
-        if let Some(Wait::Held(hold)) =
-            wait.as_ref().filter(|_| wait != before && wait != Some(Wait::Held(Hold::Resolving)))
+
+        // A lookup ends soon, so it deserves no warning.
+        if let Some(Wait::Held(hold)) = &wait
+            && *hold != Hold::Resolving
+            && wait != before
         {
             warn!(name, reason = hold.to_string(), "name is held");
         }
@@ -374,6 +437,7 @@ impl Writer<'_> {
                 debug!(name, "DNSEndpoint created");
             }
             (Desired::Absent, Some(stored)) if !is_foreign => {
+                // The object is only deleted once all clusters have been heard from since the name disappeared.
                 let since = if let Some(Wait::Absent(since)) = before { *since } else { now };
                 if complete_until.is_none_or(|until| until <= since) {
                     return Ok(Some(Wait::Absent(since)));
