@@ -10,7 +10,7 @@ mod message;
 mod server;
 mod storage;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -33,7 +33,7 @@ use self::log::{LoggedUpdate, UpdateLog};
 use self::message::{ClientMessage, Rejection, UpdateResult};
 pub use self::server::AcmeSockets;
 use self::storage::ChallengeStorage;
-use crate::config::SharedConfig;
+use crate::config::{ActiveConfig, SharedConfig};
 use crate::mailbox::Mailbox;
 use crate::metrics::{Counters, LabelSet, Metrics};
 use crate::source::status::SourceStatus;
@@ -134,17 +134,18 @@ impl Acme {
             self.log().admit(&update)?;
             let active = self.config.load_full();
             let obsolete = self.log().obsolete(&update.key);
-            let is_obsolete = |octets: &[u8]| {
-                LoggedUpdate::verify(octets, 0, &active).ok().is_none_or(|old| obsolete.contains(&old.mac))
-            };
-            storage.write(&update, &active.config, &self.source, is_obsolete).await?;
+            storage
+                .write(&update, &active.config, &self.source, |stored| is_obsolete(stored, &obsolete, &active))
+                .await?;
             info!(key = update.key, changes = update.describe(), "dynamic update stored");
             self.results.increment(UpdateResult::Stored);
             self.log().update(self.config.load_full(), [update]);
             Ok(())
         };
-        let timed_out = |_| UpdateResult::Failed.because("the API server did not respond in time");
-        timeout(STORE_TIMEOUT, write).await.map_err(timed_out)?
+        match timeout(STORE_TIMEOUT, write).await {
+            Ok(result) => result,
+            Err(_) => Err(UpdateResult::Failed.because("the API server did not respond in time")),
+        }
     }
 
     /// Answers the SOA query with which a client finds the zone of a name. Other queries are refused.
@@ -152,6 +153,8 @@ impl Acme {
         if request.message.queries.iter().any(|query| query.query_type() != RecordType::SOA) {
             return request.response(ResponseCode::Refused);
         }
+
+        // The answer comes from the same code as for public queries, which writes it over the encoded query.
         let mut unsigned = request.message.clone();
         unsigned.signature = None;
         let mut buffer = unsigned.to_vec().unwrap_or_default();
@@ -166,11 +169,12 @@ impl Acme {
         answer.unwrap_or_else(|| request.response(ResponseCode::FormErr))
     }
 
-    /// Counts and logs a rejection.
+    /// Counts a rejection, and logs it at most once per second for each result.
     fn report(&self, request: &ClientMessage, Rejection { result, reason }: &Rejection) {
         self.results.increment(*result);
         let now = Timestamp::now().as_second();
-        if self.logged_at[result.index()].swap(now, Relaxed) != now {
+        let last_logged = self.logged_at[result.index()].swap(now, Relaxed);
+        if last_logged != now {
             warn!(
                 key = request.key_name(),
                 result = result.label(),
@@ -189,7 +193,7 @@ impl Acme {
             for ((cluster, object), data) in objects {
                 let cluster = active.config.clusters.get(cluster.index()).map_or("", |cluster| cluster.name.as_str());
                 let config_map = format!("{object} of the cluster {cluster}");
-                let first = updates.len();
+                let first_of_config_map = updates.len();
                 for (received, octets) in storage::decode(&data) {
                     match LoggedUpdate::verify(&octets, received, &active) {
                         Ok(update) => updates.push(update),
@@ -199,7 +203,7 @@ impl Acme {
                         }
                     }
                 }
-                self.log().set_stored(config_map, &updates[first..]);
+                self.log().set_stored(config_map, &updates[first_of_config_map..]);
             }
             self.log().update(active, updates);
         }
@@ -207,5 +211,13 @@ impl Acme {
 
     fn log(&self) -> MutexGuard<'_, UpdateLog> {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Reports whether a stored message has no effect: it is no longer valid, or its MAC is one of `obsolete_macs`.
+fn is_obsolete(octets: &[u8], obsolete_macs: &BTreeSet<Vec<u8>>, active: &ActiveConfig) -> bool {
+    match LoggedUpdate::verify(octets, 0, active) {
+        Ok(update) => obsolete_macs.contains(&update.mac),
+        Err(_) => true,
     }
 }

@@ -85,11 +85,11 @@ impl LoggedUpdate {
 
     /// Returns the changes for the log, such as `add _acme-challenge.example.com.`.
     pub fn describe(&self) -> String {
-        let describe = |change: &ChallengeChange| match change {
+        let descriptions = self.changes.iter().map(|change| match change {
             ChallengeChange::Add(name, _) => format!("add {name}"),
             ChallengeChange::Delete(name, _) | ChallengeChange::DeleteAll(name) => format!("delete {name}"),
-        };
-        Vec::from_iter(self.changes.iter().map(describe)).join(", ")
+        });
+        Vec::from_iter(descriptions).join(", ")
     }
 }
 
@@ -122,32 +122,39 @@ impl UpdateLog {
     /// Returns the time of an update that arrives at `now`, in Unix milliseconds. Updates of one millisecond get different
     /// times, so that they keep their order.
     pub fn time_of_receipt(&mut self, now: i64) -> i64 {
-        self.last_receipt = if (now..now + 1_000).contains(&self.last_receipt) { self.last_receipt + 1 } else { now };
+        // A larger lead means that the clock was set back, and the times then follow it.
+        let is_taken = (now..now + 1_000).contains(&self.last_receipt);
+        self.last_receipt = if is_taken { self.last_receipt + 1 } else { now };
         self.last_receipt
     }
 
     /// Checks that an update of a client is new, and stays within the limits.
     pub fn admit(&self, update: &LoggedUpdate) -> Result<(), Rejection> {
-        let known = || self.of_key(&update.key);
-        let effects = Effects::new(known().chain([update]));
-        let is_cleanup = |update: &LoggedUpdate| update.added_names().next().is_none() && effects.deletes(update);
-        let counted = known().filter(|known| known.age() <= HOUR || effects.is_live(known));
-        let is_full = |name: &&Name| effects.values.get(name).is_some_and(|values| values.len() > MAX_VALUES);
-        if known().any(|known| known.mac == update.mac) {
-            Err(UpdateResult::Replayed.because("the same message was received before"))
-        } else if is_cleanup(update) {
-            Ok(())
-        } else if known().filter(|known| known.age() <= HOUR && !is_cleanup(known)).count() >= MAX_UPDATES {
-            Err(UpdateResult::Limit.because(format!("the key has sent {MAX_UPDATES} updates within an hour")))
-        } else if counted.map(|known| known.octets.len()).sum::<usize>() >= MAX_OCTETS {
-            let size = MAX_OCTETS >> 10;
-            Err(UpdateResult::Limit
-                .because(format!("the key's values and its updates of the last hour exceed {size} KiB")))
-        } else if let Some(name) = update.added_names().find(is_full) {
-            Err(UpdateResult::Limit.because(format!("the key already has {MAX_VALUES} values at {name}; delete them")))
-        } else {
-            Ok(())
+        let key = &update.key;
+        if self.of_key(key).any(|known| known.mac == update.mac) {
+            return Err(UpdateResult::Replayed.because("the same message was received before"));
         }
+        // A client that has reached a limit can still delete its values.
+        let effects = Effects::new(self.of_key(key).chain([update]));
+        if effects.is_cleanup(update) {
+            return Ok(());
+        }
+
+        let recent_count = self.of_key(key).filter(|known| known.age() <= HOUR && !effects.is_cleanup(known)).count();
+        if recent_count >= MAX_UPDATES {
+            return Err(UpdateResult::Limit.because(format!("the key has sent {MAX_UPDATES} updates within an hour")));
+        }
+        let stored = self.of_key(key).filter(|known| known.age() <= HOUR || effects.is_live(known));
+        if stored.map(|known| known.octets.len()).sum::<usize>() >= MAX_OCTETS {
+            let size = MAX_OCTETS >> 10;
+            let reason = format!("the key's values and its updates of the last hour exceed {size} KiB");
+            return Err(UpdateResult::Limit.because(reason));
+        }
+        if let Some(name) = update.added_names().find(|name| effects.value_count(name) > MAX_VALUES) {
+            let reason = format!("the key already has {MAX_VALUES} values at {name}; delete them");
+            return Err(UpdateResult::Limit.because(reason));
+        }
+        Ok(())
     }
 
     fn of_key<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a LoggedUpdate> + use<'a> {
@@ -164,46 +171,74 @@ impl UpdateLog {
     /// Records which updates a ConfigMap has now.
     pub fn set_stored(&mut self, config_map: String, updates: &[LoggedUpdate]) {
         let macs = BTreeSet::from_iter(updates.iter().map(|update| update.mac.clone()));
-        self.removed.extend(self.stored.entry(config_map.clone()).or_default().difference(&macs).cloned());
-        self.stored.insert(config_map, macs);
+        let stored = self.stored.entry(config_map).or_default();
+        self.removed.extend(stored.difference(&macs).cloned());
+        *stored = macs;
     }
 
     /// Adds `new` updates, removes those that have expired or that `active` no longer permits, and publishes the result.
     pub fn update(&mut self, active: Arc<ActiveConfig>, new: impl IntoIterator<Item = LoggedUpdate>) {
         let mut updates = Vec::from_iter(new);
-        if !Arc::ptr_eq(&std::mem::replace(&mut self.active, active), &self.active) {
+        let previous = std::mem::replace(&mut self.active, active);
+        if !Arc::ptr_eq(&previous, &self.active) {
+            // A reload may have changed keys or permissions, so all updates are verified again.
             updates.extend(std::mem::take(&mut self.updates).into_values().flat_map(BTreeMap::into_values));
             updates = Vec::from_iter(
                 updates.iter().filter_map(|old| LoggedUpdate::verify(&old.octets, old.received_at, &self.active).ok()),
             );
         }
-        for update in updates.into_iter().filter(|update| update.age() <= LIFETIME) {
-            let known = self.updates.entry(update.key.clone()).or_default();
-            let is_new = known
-                .get(&update.mac)
-                .map_or(known.len() < MAX_KNOWN_UPDATES, |same| update.received_at < same.received_at);
-            if is_new {
-                known.insert(update.mac.clone(), update);
+        for update in updates {
+            if update.age() <= LIFETIME {
+                self.insert(update);
             }
         }
-        let mut challenges = Challenges::default();
+        self.remove_ended();
+        let challenges = self.challenges();
+        self.publisher.publish(challenges);
+    }
+
+    /// Adds an update, unless its key has too many. Of two copies of one update, the one that was received first stays.
+    fn insert(&mut self, update: LoggedUpdate) {
+        let known = self.updates.entry(update.key.clone()).or_default();
+        let is_wanted = match known.get(&update.mac) {
+            Some(copy) => update.received_at < copy.received_at,
+            None => known.len() < MAX_KNOWN_UPDATES,
+        };
+        if is_wanted {
+            known.insert(update.mac.clone(), update);
+        }
+    }
+
+    /// Removes the updates that have expired, and old ones that have no effect and are in no ConfigMap.
+    fn remove_ended(&mut self) {
         for known in self.updates.values_mut() {
             let effects = Effects::new(known.values());
-            let is_needed = |update: &LoggedUpdate| {
-                update.age() <= HOUR
+            let mut ended = BTreeSet::new();
+            for update in known.values() {
+                let is_needed = update.age() <= HOUR
                     || effects.deletes(update)
-                    || effects.is_live(update) && !self.removed.contains(&update.mac)
-                    || self.stored.values().any(|macs| macs.contains(&update.mac))
-            };
-            let ended = known.values().filter(|update| update.age() > LIFETIME || !is_needed(update));
-            let ended = BTreeSet::from_iter(ended.map(|update| update.mac.clone()));
-            known.retain(|mac, _| !ended.contains(mac));
-            for (name, values) in Effects::new(known.values()).values {
-                values.into_keys().for_each(|value| challenges.insert(name, value.to_vec()));
+                    || (effects.is_live(update) && !self.removed.contains(&update.mac))
+                    || self.stored.values().any(|macs| macs.contains(&update.mac));
+                if update.age() > LIFETIME || !is_needed {
+                    ended.insert(update.mac.clone());
+                }
             }
+            known.retain(|mac, _| !ended.contains(mac));
         }
         self.removed.retain(|mac| self.updates.values().any(|known| known.contains_key(mac)));
-        self.publisher.publish(challenges);
+    }
+
+    /// Returns the live values of all keys.
+    fn challenges(&self) -> Challenges {
+        let mut challenges = Challenges::default();
+        for known in self.updates.values() {
+            for (name, values) in Effects::new(known.values()).values {
+                for value in values.into_keys() {
+                    challenges.insert(name, value.to_vec());
+                }
+            }
+        }
+        challenges
     }
 }
 
@@ -217,38 +252,53 @@ struct Effects<'a> {
 }
 
 impl<'a> Effects<'a> {
+    /// Applies `updates` in the order that all instances agree on.
     fn new(updates: impl Iterator<Item = &'a LoggedUpdate>) -> Effects<'a> {
         let mut updates = Vec::from_iter(updates);
         let mut effects = Effects::default();
         updates.sort_by_key(|update| (update.signed_at, update.received_at, &update.mac));
         for update in updates {
             let mac = &update.mac[..];
-            let mut deleted = Vec::new();
+            // MACs of the updates that have added the values that this one deletes.
+            let mut adders: Vec<&[u8]> = Vec::new();
             for change in &update.changes {
                 let values = &mut effects.values;
                 match change {
-                    ChallengeChange::Add(name, value) => _ = values.entry(name).or_default().insert(&value[..], mac),
+                    ChallengeChange::Add(name, value) => {
+                        values.entry(name).or_default().insert(&value[..], mac);
+                    }
                     ChallengeChange::Delete(name, value) => {
-                        deleted.extend(values.entry(name).or_default().remove(&value[..]))
+                        adders.extend(values.entry(name).or_default().remove(&value[..]))
                     }
                     ChallengeChange::DeleteAll(name) => {
-                        deleted.extend(values.remove(name).unwrap_or_default().into_values())
+                        adders.extend(values.remove(name).unwrap_or_default().into_values())
                     }
                 }
             }
-            effects.deletions.extend(deleted.into_iter().any(|adder: &[u8]| adder != mac).then_some(mac));
+            if adders.iter().any(|adder| *adder != mac) {
+                effects.deletions.insert(mac);
+            }
         }
         effects
     }
 
     /// Reports whether a live value comes from `update`.
     fn is_live(&self, update: &LoggedUpdate) -> bool {
-        let has_value = |name: &Name| {
-            self.values.get(name).is_some_and(|values| values.values().any(|mac| **mac == update.mac[..]))
-        };
-        update.added_names().any(has_value)
+        let mut live_values = update.added_names().filter_map(|name| self.values.get(name));
+        live_values.any(|values| values.values().any(|adder| **adder == update.mac[..]))
     }
 
+    /// Returns the number of live values at `name`.
+    fn value_count(&self, name: &Name) -> usize {
+        self.values.get(name).map_or(0, BTreeMap::len)
+    }
+
+    /// Reports whether `update` adds nothing, and deletes a value of another update.
+    fn is_cleanup(&self, update: &LoggedUpdate) -> bool {
+        update.added_names().next().is_none() && self.deletes(update)
+    }
+
+    /// Reports whether `update` deletes a value that another update has added.
     fn deletes(&self, update: &LoggedUpdate) -> bool {
         self.deletions.contains(&update.mac[..])
     }

@@ -9,7 +9,8 @@ use hickory_proto::serialize::binary::BinEncodable;
 use jiff::Timestamp;
 use signpost_core::dns::names::Name;
 use signpost_core::dns::wire::rtype;
-use signpost_core::settings::{AcmeKey, Config};
+use signpost_core::dns::zonefile::ZoneData;
+use signpost_core::settings::{AcmeKey, Config, ZoneConfig};
 use signpost_core::table::CHALLENGE_LABEL;
 
 use crate::config::ActiveConfig;
@@ -90,16 +91,26 @@ pub struct ClientMessage {
 impl ClientMessage {
     /// Decodes a message, and verifies its signature but not its time. The request is also needed for an error response.
     pub fn verify(octets: &[u8], config: &Config) -> (ClientMessage, Result<(), Rejection>) {
-        let decoded = match octets.len() <= MAX_MESSAGE {
-            true => Message::from_vec(octets).map_err(|error| UpdateResult::Malformed.because(error)),
-            false => Err(UpdateResult::Limit.because(format!("the message is longer than {MAX_MESSAGE} octets"))),
+        let decoded = if octets.len() <= MAX_MESSAGE {
+            Message::from_vec(octets).map_err(|error| UpdateResult::Malformed.because(error))
+        } else {
+            Err(UpdateResult::Limit.because(format!("the message is longer than {MAX_MESSAGE} octets")))
         };
-        let id = octets.first_chunk().map_or(0, |id| u16::from_be_bytes(*id));
-        let (message, signer) = match decoded {
-            Ok(message) => (message.clone(), find_signer(&message, octets, config)),
-            Err(rejection) => (Message::response(id, OpCode::Update), Err(rejection)),
+        let message = match decoded {
+            Ok(message) => message,
+            Err(rejection) => {
+                // The error response needs only the ID, which is in the first two octets.
+                let id = octets.first_chunk().map_or(0, |id| u16::from_be_bytes(*id));
+                return (
+                    ClientMessage { message: Message::response(id, OpCode::Update), signer: None },
+                    Err(rejection),
+                );
+            }
         };
-        (ClientMessage { message, signer: signer.as_ref().ok().cloned() }, signer.map(drop))
+        match find_signer(&message, octets, config) {
+            Ok(signer) => (ClientMessage { message, signer: Some(signer) }, Ok(())),
+            Err(rejection) => (ClientMessage { message, signer: None }, Err(rejection)),
+        }
     }
 
     /// Returns the name of the key in the signature, which may be invalid. It is empty without a signature.
@@ -111,24 +122,28 @@ impl ClientMessage {
         &self.message.signature().expect("the signature was verified").data
     }
 
+    /// Checks that the time in a verified signature is close to `now`.
     pub fn check_time(&self, now: Timestamp) -> Result<(), Rejection> {
         let difference = self.signature().time.abs_diff(now.as_second().unsigned_abs());
-        match difference <= self.signature().fudge.min(MAX_FUDGE).into() {
-            true => Ok(()),
-            false => Err(UpdateResult::BadTime.because(format!("the time of the signature is {difference} s off"))),
+        let tolerance = u64::from(self.signature().fudge.min(MAX_FUDGE));
+        if difference > tolerance {
+            return Err(UpdateResult::BadTime.because(format!("the time of the signature is {difference} s off")));
         }
+        Ok(())
     }
 
     /// Returns the changes of a verified update, if its key may make all of them (RFC 2136 section 3).
     pub fn changes(&self, active: &ActiveConfig) -> Result<Vec<ChallengeChange>, Rejection> {
         let message = &self.message;
         let (key, _) = self.signer.as_ref().expect("the signature was verified");
-        let ([zone], OpCode::Update) = (&message.queries[..], message.metadata.op_code) else {
+        if message.metadata.op_code != OpCode::Update || message.queries.len() != 1 {
             return Err(UpdateResult::Malformed.because("an update needs exactly one zone"));
-        };
+        }
+        let zone = &message.queries[0];
         if (zone.query_type(), zone.query_class()) != (RecordType::SOA, DNSClass::IN) {
             return Err(UpdateResult::Malformed.because("the zone section needs the type SOA and the class IN"));
         }
+
         let apex = to_name(zone.name())?;
         let Some((zone, data)) =
             active.config.zones.iter().zip(active.zones.iter()).find(|(zone, _)| zone.name == apex)
@@ -138,37 +153,15 @@ impl ClientMessage {
         if !message.answers.is_empty() {
             return Err(UpdateResult::Forbidden.because("prerequisites are not supported"));
         }
-        let change = |record: &Record| {
+
+        // The update section is in the place of the authority section (RFC 2136 section 2).
+        let mut changes = Vec::new();
+        for record in &message.authorities {
             let name = to_name(&record.name)?;
-            let forbidden = |reason: &str| Err(UpdateResult::Forbidden.because(format!("{name}: {reason}")));
-            let hides = |owner: Name| data.is_delegation(&owner) || data.set(&owner, rtype::DNAME).is_some();
-            if active.config.closest_zone(&name).is_none_or(|closest| closest.name != apex) {
-                return Err(UpdateResult::OutsideZone.because(format!("{name} is not in the zone {apex}")));
-            } else if name.labels().next() != Some(CHALLENGE_LABEL) && !is_alias_target(&name, &active.config) {
-                return forbidden(
-                    "only names that start with _acme-challenge, and targets of `acmeChallenges`, can be changed",
-                );
-            } else if !key.suffixes.iter().any(|suffix| name.is_at_or_below(suffix)) {
-                return forbidden("the name is not below the `suffixes` of the key");
-            } else if zone.acme_challenges.is_some()
-                || data.sets.contains_key(&name)
-                || successors(name.parent(), Name::parent).any(hides)
-            {
-                return forbidden("the zone file or `acmeChallenges` has records for this name, or delegates it");
-            }
-            // RFC 2136 section 2.5: the class selects the operation.
-            match (record.dns_class, &record.data) {
-                (DNSClass::IN, RData::TXT(txt)) if txt.txt_data.len() == 1 => {
-                    Ok(ChallengeChange::Add(name, txt.txt_data.concat()))
-                }
-                (DNSClass::NONE, RData::TXT(txt)) => Ok(ChallengeChange::Delete(name, txt.txt_data.concat())),
-                (DNSClass::ANY, RData::Update0(RecordType::TXT | RecordType::ANY)) => {
-                    Ok(ChallengeChange::DeleteAll(name))
-                }
-                _ => forbidden("only TXT records with one string can be changed"),
-            }
-        };
-        message.authorities.iter().map(change).collect()
+            check_permission(&name, key, zone, data, &active.config)?;
+            changes.push(to_change(name, record)?);
+        }
+        Ok(changes)
     }
 
     /// Returns the unsigned response for a result, and the error for its TSIG record.
@@ -197,22 +190,75 @@ impl ClientMessage {
     /// Returns the TSIG record that RFC 8945 section 5.3 requires for an encoded response, if any. It has no MAC if that of
     /// the request is invalid.
     pub fn sign(&self, response: &[u8], error: Option<TsigError>) -> Option<Record<TSIG>> {
-        let Record { name, data: request, .. } =
-            self.message.signature().filter(|_| self.signer.is_some() || error.is_some())?;
+        if self.signer.is_none() && error.is_none() {
+            return None;
+        }
+        let Record { name, data: request, .. } = self.message.signature()?;
         let now = Timestamp::now().as_second().unsigned_abs();
         // The time of the request lets a client with a wrong clock verify the response (section 5.2.3).
-        let (time, other) = match error {
+        let (time, other_data) = match error {
             Some(TsigError::BadTime) => (request.time, now.to_be_bytes()[2..].to_vec()),
             _ => (now, Vec::new()),
         };
-        let tsig =
-            TSIG::new(request.algorithm.clone(), time, MAX_FUDGE, Vec::new(), self.message.metadata.id, error, other);
-        let mac = self
-            .signer
-            .as_ref()
-            .and_then(|(_, signer)| signer.sign(&signer.encode_response_tbs(&request.mac, response, &tsig).ok()?).ok());
+        let tsig = TSIG::new(
+            request.algorithm.clone(),
+            time,
+            MAX_FUDGE,
+            Vec::new(),
+            self.message.metadata.id,
+            error,
+            other_data,
+        );
+        let mac = self.signer.as_ref().and_then(|(_, signer)| {
+            let covered = signer.encode_response_tbs(&request.mac, response, &tsig).ok()?;
+            signer.sign(&covered).ok()
+        });
         Some(make_tsig_record(name.clone(), tsig.set_mac(mac.unwrap_or_default())))
     }
+}
+
+/// Checks that `key` may change the TXT records of `name` through an update of `zone`, whose file has the records `data`.
+fn check_permission(
+    name: &Name,
+    key: &AcmeKey,
+    zone: &ZoneConfig,
+    data: &ZoneData,
+    config: &Config,
+) -> Result<(), Rejection> {
+    if config.closest_zone(name).is_none_or(|closest| closest.name != zone.name) {
+        return Err(UpdateResult::OutsideZone.because(format!("{name} is not in the zone {}", zone.name)));
+    }
+    if name.labels().next() != Some(CHALLENGE_LABEL) && !is_alias_target(name, config) {
+        let reason = "only names that start with _acme-challenge, and targets of `acmeChallenges`, can be changed";
+        return Err(forbidden(name, reason));
+    }
+    if !key.suffixes.iter().any(|suffix| name.is_at_or_below(suffix)) {
+        return Err(forbidden(name, "the name is not below the `suffixes` of the key"));
+    }
+    // A delegation or a DNAME record above the name would hide the challenge.
+    let mut ancestors = successors(name.parent(), Name::parent);
+    let is_hidden = ancestors.any(|owner| data.is_delegation(&owner) || data.set(&owner, rtype::DNAME).is_some());
+    if zone.acme_challenges.is_some() || data.sets.contains_key(name) || is_hidden {
+        return Err(forbidden(name, "the zone file or `acmeChallenges` has records for this name, or delegates it"));
+    }
+    Ok(())
+}
+
+/// Returns the change at `name` that a record of the update section requests. Its class selects the operation (RFC 2136
+/// section 2.5).
+fn to_change(name: Name, record: &Record) -> Result<ChallengeChange, Rejection> {
+    match (record.dns_class, &record.data) {
+        (DNSClass::IN, RData::TXT(txt)) if txt.txt_data.len() == 1 => {
+            Ok(ChallengeChange::Add(name, txt.txt_data.concat()))
+        }
+        (DNSClass::NONE, RData::TXT(txt)) => Ok(ChallengeChange::Delete(name, txt.txt_data.concat())),
+        (DNSClass::ANY, RData::Update0(RecordType::TXT | RecordType::ANY)) => Ok(ChallengeChange::DeleteAll(name)),
+        _ => Err(forbidden(&name, "only TXT records with one string can be changed")),
+    }
+}
+
+fn forbidden(name: &Name, reason: &str) -> Rejection {
+    UpdateResult::Forbidden.because(format!("{name}: {reason}"))
 }
 
 /// Reports whether a zone's `acmeChallenges` leads to `name`, which then has the form `NAME.DOMAIN`.
@@ -230,6 +276,7 @@ fn find_signer(message: &Message, octets: &[u8], config: &Config) -> Result<(Acm
     let mut keys = config.acme.iter().flat_map(|acme| &acme.keys);
     let key = keys.find(|key| key.name == key_name(record));
     let key = key.ok_or_else(|| UpdateResult::BadKey.because("`acme.keys` has no key with this name"))?;
+
     // Domain names have no case, but the library only knows the algorithms in lower case.
     let algorithm = TsigAlgorithm::from_name(record.data.algorithm.to_name().to_lowercase());
     let signer =
@@ -237,16 +284,17 @@ fn find_signer(message: &Message, octets: &[u8], config: &Config) -> Result<(Acm
             UpdateResult::BadKey
                 .because(format!("the algorithm {algorithm} is not supported; set the client to hmac-sha256"))
         })?;
+
     let (signed, _) =
         signed_bitmessage_to_buf(octets, None, true).map_err(|error| UpdateResult::Malformed.because(error))?;
     // The MAC covers the flags as they were sent, and the constant class and TTL of the signature (section 4.2).
     if signed.get(2..4) != octets.get(2..4) || (record.dns_class, record.ttl) != (DNSClass::ANY, 0) {
         return Err(UpdateResult::Malformed.because("a reserved field is not zero"));
     }
-    let verified = signer.verify(&signed, &record.data.mac);
-    verified
-        .map(|()| (key.clone(), signer))
-        .map_err(|_| UpdateResult::BadSignature.because("the client has another secret"))
+    if signer.verify(&signed, &record.data.mac).is_err() {
+        return Err(UpdateResult::BadSignature.because("the client has another secret"));
+    }
+    Ok((key.clone(), signer))
 }
 
 fn key_name(record: &Record<TSIG>) -> String {

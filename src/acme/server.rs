@@ -1,5 +1,7 @@
 //! Transport of dynamic updates: hickory-server on the address `acme.listen`.
 
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,9 +34,8 @@ impl AcmeSockets {
     /// Opens the sockets, if the configuration has the section `acme`.
     pub async fn bind(config: &Config) -> Result<Option<AcmeSockets>, BindError> {
         let Some(address) = config.acme.as_ref().map(|acme| acme.listen) else { return Ok(None) };
-        let failed = |transport| move |source| BindError { address, transport, key: "acme.listen".to_owned(), source };
-        let udp = UdpSocket::bind(address).await.map_err(failed(Transport::Udp))?;
-        let tcp = TcpListener::bind(address).await.map_err(failed(Transport::Tcp))?;
+        let udp = UdpSocket::bind(address).await.map_err(|error| bind_error(address, Transport::Udp, error))?;
+        let tcp = TcpListener::bind(address).await.map_err(|error| bind_error(address, Transport::Tcp, error))?;
         info!(%address, "accepting dynamic updates");
         Ok(Some(AcmeSockets { udp, tcp }))
     }
@@ -42,7 +43,8 @@ impl AcmeSockets {
     /// Passes requests to `acme` until one of the sockets fails.
     pub(super) async fn serve(self, acme: Arc<Acme>) {
         // One server for both sockets would report a failure only after both have failed.
-        let [mut udp, mut tcp] = [acme.clone(), acme].map(|acme| Server::new(UpdateHandler(acme)));
+        let mut udp = Server::new(UpdateHandler(acme.clone()));
+        let mut tcp = Server::new(UpdateHandler(acme));
         udp.register_socket(self.udp);
         tcp.register_listener(self.tcp, TCP_TIMEOUT, MAX_UNSENT);
         let result = tokio::select! {
@@ -55,6 +57,10 @@ impl AcmeSockets {
     }
 }
 
+fn bind_error(address: SocketAddr, transport: Transport, source: io::Error) -> BindError {
+    BindError { address, transport, key: "acme.listen".to_owned(), source }
+}
+
 struct UpdateHandler(Arc<Acme>);
 
 #[async_trait::async_trait]
@@ -62,6 +68,7 @@ impl RequestHandler for UpdateHandler {
     async fn handle_request<R: ResponseHandler, T: Time>(&self, request: &Request, mut client: R) -> ResponseInfo {
         let (message, signature) = ClientMessage::verify(request.as_slice(), &self.0.config.load().config);
         let (content, error) = self.0.respond(&message, signature, request.as_slice()).await;
+        // Encoding consumes a response, so it is built twice: to be signed, and to be sent.
         let build = || {
             let builder = MessageResponseBuilder::new(&request.queries, content.edns.as_ref());
             builder.build(content.metadata, &content.answers, &content.authorities, [], [])
@@ -70,7 +77,9 @@ impl RequestHandler for UpdateHandler {
         let mut response = build();
         let mut unsigned = Vec::new();
         let encoded = build().destructive_emit(&mut BinEncoder::new(&mut unsigned));
-        if let Some(signature) = encoded.ok().and_then(|_| message.sign(&unsigned, error)) {
+        if encoded.is_ok()
+            && let Some(signature) = message.sign(&unsigned, error)
+        {
             response.set_signature(Box::new(signature));
         }
         client.send_response(response).await.unwrap_or_else(|error| {

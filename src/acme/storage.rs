@@ -34,27 +34,27 @@ impl ChallengeStorage {
         source: impl Fn(&Label) -> Option<Arc<SourceStatus>>,
         is_obsolete: impl Fn(&[u8]) -> bool,
     ) -> Result<(), Rejection> {
-        let removed = || UpdateResult::Failed.because("the configuration has changed");
-        let acme = config.acme.as_ref().ok_or_else(removed)?;
-        let key = acme.keys.iter().find(|key| key.name == update.key).ok_or_else(removed)?;
+        let acme = config.acme.as_ref().ok_or_else(config_changed)?;
+        let key = acme.keys.iter().find(|key| key.name == update.key).ok_or_else(config_changed)?;
         if acme.own_cluster.is_none() && config.has_peers() {
             return Err(
                 UpdateResult::Forbidden.because("this instance only reads its peers; send updates to one of them")
             );
         }
         let Some(cluster) = acme.own_cluster.map(|id| config.cluster(id)) else { return Ok(()) };
-        let status = source(&cluster.name).ok_or_else(removed)?;
-        let failed = |error: ApiError| {
-            let advice = if error.reason() == ErrorReason::Forbidden { "; use the account signpost-voter" } else { "" };
-            UpdateResult::Failed.because(format!("cannot write to the cluster {}{advice}: {error}", cluster.name))
-        };
-        if !self.0.as_ref().is_some_and(|(used, _)| Arc::ptr_eq(used, config)) {
+        let status = source(&cluster.name).ok_or_else(config_changed)?;
+
+        let has_current_client = self.0.as_ref().is_some_and(|(client_config, _)| Arc::ptr_eq(client_config, config));
+        if !has_current_client {
             let timing =
                 Timing { write_timeout: STORE_TIMEOUT / 2, request_timeout: STORE_TIMEOUT / 2, ..Timing::default() };
-            let api = access::open(cluster.name.as_str(), &cluster.source, timing).await.map_err(failed)?;
+            let api = access::open(cluster.name.as_str(), &cluster.source, timing)
+                .await
+                .map_err(|error| write_failed(cluster, &error))?;
             self.0 = Some((config.clone(), api));
         }
         let (_, api) = self.0.as_ref().expect("the client was just created");
+
         let generation = api.generation();
         let result = async {
             access::verify_identity(api, &status).await?;
@@ -64,8 +64,18 @@ impl ChallengeStorage {
         if let Err(error) = &result {
             api.renew(generation, error).await;
         }
-        result.map_err(failed)
+        result.map_err(|error| write_failed(cluster, &error))
     }
+}
+
+/// Returns the rejection of an update whose key or cluster a reload has just removed.
+fn config_changed() -> Rejection {
+    UpdateResult::Failed.because("the configuration has changed")
+}
+
+fn write_failed(cluster: &ClusterConfig, error: &ApiError) -> Rejection {
+    let advice = if error.reason() == ErrorReason::Forbidden { "; use the account signpost-voter" } else { "" };
+    UpdateResult::Failed.because(format!("cannot write to the cluster {}{advice}: {error}", cluster.name))
 }
 
 /// Adds an entry to the ConfigMap of `key`, and removes the entries that have expired, or are old and obsolete.
@@ -86,6 +96,7 @@ async fn append(
         "metadata": {"name": name, "labels": {"app.kubernetes.io/managed-by": "signpost", ACME_LABEL: ""}},
         "data": {entry: BASE64_STANDARD.encode(&update.octets)},
     });
+
     let mut patch = new.clone();
     if let Some(stored) = api.find(config_maps, &name).await? {
         let stored: Value = serde_json::from_slice(stored.bytes()).unwrap_or_default();
@@ -96,11 +107,15 @@ async fn append(
         }
         for (entry, text) in stored["data"].as_object().into_iter().flatten() {
             let octets = BASE64_STANDARD.decode(text.as_str().unwrap_or_default()).unwrap_or_default();
-            if received_at(entry, LIFETIME).is_none() || received_at(entry, HOUR).is_none() && is_obsolete(&octets) {
+            let has_expired = received_at(entry, LIFETIME).is_none();
+            let is_old = received_at(entry, HOUR).is_none();
+            if has_expired || (is_old && is_obsolete(&octets)) {
+                // In a merge patch, `null` deletes the entry.
                 patch["data"][entry] = Value::Null;
             }
         }
     }
+
     match api.create_or_patch(config_maps, &name, &patch, &new).await {
         // Another instance has just created it.
         Err(error) if error.code() == Some(409) => api.patch(config_maps, &name, &patch).await,
@@ -117,7 +132,9 @@ pub fn decode(data: &BTreeMap<String, String>) -> impl Iterator<Item = (i64, Vec
 
 /// Returns the time in the name of an entry, or `None` if it is older than `seconds` by the clocks of all instances.
 fn received_at(entry: &str, seconds: u64) -> Option<i64> {
+    /// Seconds by which the clocks of instances may differ.
     const MARGIN: u64 = 600;
     let received: i64 = entry.split('.').next()?.parse().ok()?;
-    (Timestamp::now().as_millisecond().abs_diff(received) < (seconds + MARGIN) * 1_000).then_some(received)
+    let age_ms = Timestamp::now().as_millisecond().abs_diff(received);
+    (age_ms < (seconds + MARGIN) * 1_000).then_some(received)
 }
