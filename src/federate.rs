@@ -50,10 +50,9 @@ pub enum FederateError {
 pub fn run(path: &Path) -> Result<(), FederateError> {
     block_on(async {
         // Installed first, so that no signal during the start is lost.
-        let receive = |kind| signal(kind).map_err(FederateError::Signals);
-        let mut terminate = receive(SignalKind::terminate())?;
-        let mut interrupt = receive(SignalKind::interrupt())?;
-        let mut hangup = receive(SignalKind::hangup())?;
+        let mut terminate = signal(SignalKind::terminate()).map_err(FederateError::Signals)?;
+        let mut interrupt = signal(SignalKind::interrupt()).map_err(FederateError::Signals)?;
+        let mut hangup = signal(SignalKind::hangup()).map_err(FederateError::Signals)?;
         let stop = CancellationToken::new();
         let mut process = tokio::select! {
             process = Process::start(path, &stop) => process?,
@@ -72,6 +71,7 @@ pub fn run(path: &Path) -> Result<(), FederateError> {
                 _ = interrupt.recv() => break,
             }
         }
+
         info!("stopping");
         stop.cancel();
         match tokio::time::timeout(STOP_TIMEOUT, &mut process.control_plane).await {
@@ -93,7 +93,9 @@ pub fn plan(path: &Path) -> Result<FederationPlan, FederateError> {
         if let Some(secrets) = &config.cluster_secrets {
             for (secret, result) in secrets::list_once(secrets).await.map_err(FederateError::Secrets)? {
                 match result {
-                    Ok((name, registration)) => drop(registered.insert(name, registration)),
+                    Ok((name, registration)) => {
+                        registered.insert(name, registration);
+                    }
                     Err(error) => warn!(secret, error = error.to_string(), "invalid Secret, no cluster registered"),
                 }
             }
@@ -121,7 +123,7 @@ fn settings(config: &FederateConfig) -> Settings {
         secret_namespace: config
             .cluster_secrets
             .as_ref()
-            .map_or(SECRET_NAMESPACE.to_owned(), |one| one.namespace.to_string()),
+            .map_or(SECRET_NAMESPACE.to_owned(), |secrets| secrets.namespace.to_string()),
         dead_after: config.dead_after,
     }
 }
@@ -130,6 +132,7 @@ fn control_plane_result(ended: Result<Result<(), RunError>, tokio::task::JoinErr
     ended.map_err(|_| FederateError::TaskEnded("the control plane"))?.map_err(FederateError::ControlPlane)
 }
 
+/// Waits until `task` ends. Without a task, it waits forever.
 async fn task_ended(task: &mut Option<JoinHandle<()>>) {
     match task {
         Some(task) => drop(task.await),
@@ -159,6 +162,7 @@ impl Process {
             let source = secrets::prepare(cluster_secrets).await?;
             secrets_watcher = Some(tokio::spawn(secrets::run(source, registrations.clone(), stop.clone())));
         }
+
         // With only a part of the clusters, the control plane would move replicas to them.
         let registered = loop {
             match registrations.registered() {
@@ -169,10 +173,15 @@ impl Process {
         let mut members = Members::default();
         let list = members.update(&config, registered).await?;
         info!(federation = config.name, clusters = list.len(), "starting the control plane");
+
         let (member_list, receiver) = watch::channel(list);
+        let identity = match &config.identity {
+            Some(identity) => identity.clone(),
+            None => default_identity()?,
+        };
         let settings = ProcessSettings {
             federation: settings(&config),
-            identity: config.identity.clone().map_or_else(default_identity, Ok)?,
+            identity,
             admin: config.admin,
             admin_hosts: config.admin_hosts.clone(),
         };
@@ -232,9 +241,10 @@ impl Members {
         config: &FederateConfig,
         registered: BTreeMap<Label, Registration>,
     ) -> Result<Vec<Member>, AccessError> {
-        let configured = config.clusters.iter().map(|cluster| (cluster.name.clone(), cluster));
-        let mut wanted: BTreeMap<Label, (ClusterSource, BTreeMap<String, String>)> =
-            configured.map(|(name, cluster)| (name, (cluster.source.clone(), cluster.labels.clone()))).collect();
+        let mut wanted = BTreeMap::new();
+        for cluster in &config.clusters {
+            wanted.insert(cluster.name.clone(), (cluster.source.clone(), cluster.labels.clone()));
+        }
         for (name, Registration { credentials, labels, region: _ }) in registered {
             if wanted.contains_key(&name) {
                 warn!(secret = %name, "cluster not registered, because the configuration has one with this name");
@@ -244,27 +254,35 @@ impl Members {
                 wanted.insert(name, (ClusterSource::Registered(credentials), labels));
             }
         }
+
         let digests = digest_kubeconfigs(wanted.values().map(|(source, _)| source));
         let mut known = BTreeMap::new();
         for (name, (source, labels)) in wanted {
-            let is_same =
-                |old: &&KnownMember| old.source == source && self.digests.get(&source) == digests.get(&source);
-            let member = match self.known.get(&name).filter(is_same) {
-                Some(old) => Member { labels, ..old.member.clone() },
-                None => {
-                    let is_registered = matches!(source, ClusterSource::Registered(_));
-                    let identity =
-                        ClusterIdentity::new(name.as_str(), is_registered, Arc::clone(&self.identities), None);
-                    let client =
-                        connect(name.as_str(), access::locate(name.as_str(), &source)?, Some(identity)).await?;
-                    self.generation += 1;
-                    Member { name: name.as_str().into(), labels, client, client_version: self.generation }
-                }
+            let has_same_kubeconfig = self.digests.get(&source) == digests.get(&source);
+            let member = match self.known.get(&name) {
+                Some(old) if old.source == source && has_same_kubeconfig => Member { labels, ..old.member.clone() },
+                Some(_) | None => self.connect_member(&name, &source, labels).await?,
             };
             known.insert(name, KnownMember { source, member });
         }
-        (self.known, self.digests) = (known, digests);
+        self.known = known;
+        self.digests = digests;
         Ok(self.known.values().map(|known| known.member.clone()).collect())
+    }
+
+    /// Returns a member with a new API client for `source`.
+    async fn connect_member(
+        &mut self,
+        name: &Label,
+        source: &ClusterSource,
+        labels: BTreeMap<String, String>,
+    ) -> Result<Member, AccessError> {
+        let name = name.as_str();
+        let is_registered = matches!(source, ClusterSource::Registered(_));
+        let identity = ClusterIdentity::new(name, is_registered, Arc::clone(&self.identities), None);
+        let client = connect(name, access::locate(name, source)?, Some(identity)).await?;
+        self.generation += 1;
+        Ok(Member { name: name.into(), labels, client, client_version: self.generation })
     }
 }
 
