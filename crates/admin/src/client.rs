@@ -36,11 +36,16 @@ pub async fn get(address: SocketAddr, target: &str, max_bytes: usize) -> Result<
     let stream = in_time(TcpStream::connect(address)).await??;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-    let (head, body) = in_time(sender.send_request(request)).await??.into_parts();
+    let response = in_time(sender.send_request(request)).await??;
+
+    let (head, body) = response.into_parts();
     let mut body = Limited::new(body, max_bytes);
     let mut bytes = Vec::new();
     while let Some(frame) = in_time(body.frame()).await? {
-        bytes.extend_from_slice(&frame.map_err(ClientError::Incomplete)?.into_data().unwrap_or_default());
+        let frame = frame.map_err(ClientError::Incomplete)?;
+        if let Some(data) = frame.data_ref() {
+            bytes.extend_from_slice(data);
+        }
     }
     Ok((head.status, bytes))
 }

@@ -47,18 +47,17 @@ pub fn start(
     listener.set_nonblocking(true)?;
     let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(MAX_COMPUTATIONS).build()?;
     let (sender, end) = oneshot::channel();
-    let run = move || {
+    // The end of the thread closes the channel, so its handle is not needed.
+    thread::Builder::new().name("admin".to_owned()).spawn(move || {
         let result = runtime.block_on(async {
             connections::serve(TcpListener::from_std(listener)?, router, limits, stop).await;
             Ok(())
         });
-        // A computation for a client that has gone can still run.
+        // A computation whose client has disconnected may still run. The shutdown does not wait for it.
         runtime.shutdown_background();
-        // Without a receiver, the process ends and does not wait for the server.
+        // The receiver is gone if the process ends without waiting for the server.
         let _ = sender.send(result);
-    };
-    // The end of the thread closes the channel, so its handle is not needed.
-    thread::Builder::new().name("admin".to_owned()).spawn(run)?;
+    })?;
     Ok(end)
 }
 

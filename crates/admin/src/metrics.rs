@@ -11,14 +11,16 @@ pub type MetricsText = prometheus::Result<String>;
 
 /// Encodes all metrics, sorted by name.
 pub fn encode_metrics(scrape: Scrape) -> MetricsText {
-    let families = scrape.into_families().map(|(name, Family { kind, help, values, distributions })| match kind {
-        MetricKind::Counter => family(name, help, MetricType::COUNTER, values.into_iter().map(counter).collect()),
-        MetricKind::Gauge => family(name, help, MetricType::GAUGE, values.into_iter().map(gauge).collect()),
-        MetricKind::Histogram => {
-            family(name, help, MetricType::HISTOGRAM, distributions.into_iter().map(histogram).collect())
-        }
-    });
-    TextEncoder::new().encode_to_string(&families.collect::<Vec<_>>())
+    let mut families = Vec::new();
+    for (name, Family { kind, help, values, distributions }) in scrape.into_families() {
+        let (metric_type, metrics) = match kind {
+            MetricKind::Counter => (MetricType::COUNTER, values.into_iter().map(counter).collect()),
+            MetricKind::Gauge => (MetricType::GAUGE, values.into_iter().map(gauge).collect()),
+            MetricKind::Histogram => (MetricType::HISTOGRAM, distributions.into_iter().map(histogram).collect()),
+        };
+        families.push(family(name, help, metric_type, metrics));
+    }
+    TextEncoder::new().encode_to_string(&families)
 }
 
 /// Returns the response for `/metrics`.
