@@ -51,8 +51,28 @@ pub enum AccessError {
 /// Configuration for an HTTP client.
 pub(crate) struct LoadedAccess {
     pub config: Config,
-    /// Function that turns a later problem with this configuration into an error that names its origin, such as the file.
-    pub to_error: Box<dyn Fn(String) -> AccessError + Send>,
+    pub origin: Origin,
+}
+
+/// Place from which a configuration was read. Errors name it, so that the operator knows where to look.
+pub(crate) enum Origin {
+    Context { cluster: String, file: PathBuf, context: String },
+    InCluster { cluster: String },
+    Secret { cluster: String },
+}
+
+impl Origin {
+    /// Returns the error for a `problem` with the configuration from this place.
+    pub fn error(&self, problem: String) -> AccessError {
+        match self {
+            Origin::Context { cluster, file, context } => {
+                AccessError::Context { cluster: cluster.clone(), file: file.clone(), context: context.clone(), problem }
+            }
+            Origin::InCluster { cluster } => AccessError::InCluster { cluster: cluster.clone(), problem },
+            // The problem could reveal the content of the Secret.
+            Origin::Secret { cluster } => AccessError::RegisteredKubeconfig { cluster: cluster.clone() },
+        }
+    }
 }
 
 impl Access {
@@ -81,8 +101,11 @@ pub fn read_kubeconfig(file: Option<&Path>) -> Result<Kubeconfig, KubeconfigErro
     // Unlike the kube crate, kubectl ignores missing files in the list.
     let list = user_kubeconfigs();
     let mut files = env::split_paths(&list).filter(|file| file.exists());
-    let first = Kubeconfig::read_from(files.next().unwrap_or_else(|| list.clone()))?;
-    files.try_fold(first, |merged, file| merged.merge(Kubeconfig::read_from(file)?))
+    let mut merged = Kubeconfig::read_from(files.next().unwrap_or_else(|| list.clone()))?;
+    for file in files {
+        merged = merged.merge(Kubeconfig::read_from(file)?)?;
+    }
+    Ok(merged)
 }
 
 /// Returns the list of files in the variable `KUBECONFIG`, or else `~/.kube/config`.
@@ -99,18 +122,11 @@ async fn load_kubeconfig(
     let kubeconfig = read_kubeconfig(file);
     let cluster = cluster.to_owned();
     let file = file.map_or_else(user_kubeconfigs, Path::to_owned);
-    let kubeconfig = kubeconfig.map_err(|error| {
-        let problem = match &error {
-            KubeconfigError::ReadConfig(io, _) => format!("cannot be read ({io}): check the path"),
-            // The parser's message quotes the surrounding lines, which may contain tokens.
-            KubeconfigError::Parse(yaml) => match yaml.location() {
-                Some(at) => format!("not a valid kubeconfig: error at line {}, column {}", at.line(), at.column()),
-                None => "not a valid kubeconfig".to_owned(),
-            },
-            other => shorten(&other.to_string()),
-        };
-        AccessError::Kubeconfig { cluster: cluster.clone(), file: file.clone(), problem }
-    })?;
+    let kubeconfig = match kubeconfig {
+        Ok(kubeconfig) => kubeconfig,
+        Err(error) => return Err(AccessError::Kubeconfig { cluster, file, problem: describe_read_error(&error) }),
+    };
+
     let Some(context) = context.map(str::to_owned).or_else(|| kubeconfig.current_context.clone()) else {
         return Err(AccessError::NoCurrentContext { cluster, file });
     };
@@ -120,21 +136,15 @@ async fn load_kubeconfig(
         return Err(AccessError::NoContext { cluster, file, context, available });
     };
     let selected = selected.context.clone().unwrap_or_default();
-    let to_error = {
-        let context = context.clone();
-        move |problem: String| AccessError::Context {
-            cluster: cluster.clone(),
-            file: file.clone(),
-            context: context.clone(),
-            problem,
-        }
-    };
+    let origin = Origin::Context { cluster, file, context: context.clone() };
+
     // The kube crate would continue without credentials, and the server's 401 would not name the cause.
     if let Some(user) = selected.user.filter(|user| !user.is_empty())
         && !kubeconfig.auth_infos.iter().any(|named| named.name == user)
     {
-        return Err(to_error(format!("its user {user:?} does not exist")));
+        return Err(origin.error(format!("its user {user:?} does not exist")));
     }
+
     let proxy = kubeconfig
         .clusters
         .iter()
@@ -144,15 +154,28 @@ async fn load_kubeconfig(
     let options = KubeConfigOptions { context: Some(context), ..KubeConfigOptions::default() };
     let mut config = Config::from_custom_kubeconfig(kubeconfig, &options)
         .await
-        .map_err(|error| to_error(shorten(&error.to_string())))?;
+        .map_err(|error| origin.error(shorten(&error.to_string())))?;
     // Only the proxy in the kubeconfig is used. The kube crate compares NO_PROXY with the proxy's name
     // instead of the server's, so HTTPS_PROXY from the environment would also apply to excluded clusters.
     config.proxy_url = match proxy {
         None => None,
         // The message omits the URL, because it may contain a password.
-        Some(url) => Some(url.parse().map_err(|_| to_error("proxy-url is not a URL".to_owned()))?),
+        Some(url) => Some(url.parse().map_err(|_| origin.error("proxy-url is not a URL".to_owned()))?),
     };
-    Ok(LoadedAccess { config, to_error: Box::new(to_error) })
+    Ok(LoadedAccess { config, origin })
+}
+
+/// Describes why a kubeconfig cannot be read, without quoting its content.
+fn describe_read_error(error: &KubeconfigError) -> String {
+    match error {
+        KubeconfigError::ReadConfig(io, _) => format!("cannot be read ({io}): check the path"),
+        // The parser's message quotes the surrounding lines, which may contain tokens.
+        KubeconfigError::Parse(yaml) => match yaml.location() {
+            Some(at) => format!("not a valid kubeconfig: error at line {}, column {}", at.line(), at.column()),
+            None => "not a valid kubeconfig".to_owned(),
+        },
+        _ => shorten(&error.to_string()),
+    }
 }
 
 async fn load_registered(cluster: &str, kubeconfig: &str) -> Result<LoadedAccess, AccessError> {
@@ -162,12 +185,11 @@ async fn load_registered(cluster: &str, kubeconfig: &str) -> Result<LoadedAccess
     let mut config = config.map_err(|_| error.clone())?;
     // The environment's proxy is not used, as in `load_kubeconfig`.
     config.proxy_url = None;
-    Ok(LoadedAccess { config, to_error: Box::new(move |_| error.clone()) })
+    Ok(LoadedAccess { config, origin: Origin::Secret { cluster: cluster.to_owned() } })
 }
 
 fn load_in_cluster(cluster: &str) -> Result<LoadedAccess, AccessError> {
-    let cluster = cluster.to_owned();
-    let to_error = move |problem| AccessError::InCluster { cluster: cluster.clone(), problem };
-    let config = Config::incluster().map_err(|error| to_error(shorten(&error.to_string())))?;
-    Ok(LoadedAccess { config, to_error: Box::new(to_error) })
+    let origin = Origin::InCluster { cluster: cluster.to_owned() };
+    let config = Config::incluster().map_err(|error| origin.error(shorten(&error.to_string())))?;
+    Ok(LoadedAccess { config, origin })
 }

@@ -36,7 +36,8 @@ impl ResponseBody {
     /// [`deadline`](Self::deadline) is changed.
     pub fn new(response: http::Response<Body>, subject: &'static str, time_limit: Duration) -> ResponseBody {
         // Watch responses have a parameter after the content type.
-        let content_type = response.headers().get(http::header::CONTENT_TYPE).map_or(&b""[..], |v| v.as_bytes());
+        let content_type = response.headers().get(http::header::CONTENT_TYPE);
+        let content_type = content_type.map(http::HeaderValue::as_bytes).unwrap_or_default();
         ResponseBody {
             is_protobuf: content_type.starts_with(b"application/vnd.kubernetes.protobuf"),
             chunks: response.into_body().into_data_stream().fuse().boxed(),
@@ -57,11 +58,13 @@ impl ResponseBody {
     pub(crate) async fn fill(&mut self, length: usize) -> Result<bool, ApiError> {
         while self.buffer.len() < length {
             let deadline = self.deadline.min(Instant::now() + self.max_pause);
-            let chunk = timeout_at(deadline, self.chunks.next()).await;
-            let Some(chunk) = chunk.map_err(|_| ApiError::Timeout { subject: self.subject })? else { return Ok(false) };
+            let Ok(chunk) = timeout_at(deadline, self.chunks.next()).await else {
+                return Err(ApiError::Timeout { subject: self.subject });
+            };
+            let Some(chunk) = chunk else { return Ok(false) };
             let chunk = chunk.map_err(|error| match ApiError::from_transport(&error, self.subject) {
                 ApiError::Connect(text) => ApiError::Truncated(text),
-                other => other,
+                error => error,
             })?;
             self.buffer.extend_from_slice(&chunk);
         }
@@ -82,10 +85,11 @@ impl ResponseBody {
     /// Skips white space, and returns the next byte without taking it. Returns `None` at the end of the body.
     pub(crate) async fn peek_json(&mut self) -> Result<Option<u8>, ApiError> {
         while self.fill(1).await? {
-            match self.buffer.iter().take_while(|byte| byte.is_ascii_whitespace()).count() {
-                0 => return Ok(Some(self.buffer[0])),
-                spaces => drop(self.take(spaces)),
+            let spaces = self.buffer.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
+            if spaces == 0 {
+                return Ok(Some(self.buffer[0]));
             }
+            self.take(spaces);
         }
         Ok(None)
     }

@@ -117,9 +117,13 @@ impl ApiClient {
         if generation != failed_generation || !may_help {
             return;
         }
-        let renewal = async { self.start_session(generation + 1, self.access.load(&self.name).await?).await };
+
+        let result = match self.access.load(&self.name).await {
+            Ok(loaded) => self.start_session(generation + 1, loaded).await,
+            Err(error) => Err(error),
+        };
         // The file is being replaced or was damaged after the start. The current session may still work.
-        if let Err(error) = renewal.await {
+        if let Err(error) = result {
             let error = error.to_string();
             tracing::warn!(cluster = %self.name, error, "cannot reload credentials, keeping the current ones");
         }
@@ -143,7 +147,7 @@ impl ApiClient {
     /// Builds an HTTP client from the credentials in `loaded`. The outer error means that these settings are unusable. The
     /// inner error means that the kubeconfig's `auth-provider` command failed or hangs, so a retry may succeed.
     async fn build_client(&self, loaded: LoadedAccess) -> Result<Result<kube::Client, String>, AccessError> {
-        let LoadedAccess { mut config, to_error } = loaded;
+        let LoadedAccess { mut config, origin } = loaded;
         let timing = self.timing;
         config.connect_timeout = Some(timing.request_timeout);
         config.write_timeout = Some(timing.request_timeout);
@@ -152,6 +156,7 @@ impl ApiClient {
         config.reset_reader_on_write = true;
         // The callers have their own backoff.
         config.default_retry = false;
+
         if self.is_building.swap(true, Ordering::AcqRel) {
             return Ok(Err("the credential plugin of an earlier attempt is still running".to_owned()));
         }
@@ -172,7 +177,7 @@ impl ApiClient {
             Ok(Ok(Err(kube::Error::Auth(error)))) if plugin::has_failed(&error) => {
                 Err(plugin::describe_auth_error(&error))
             }
-            Ok(Ok(Err(error))) => return Err(to_error(shorten(&error.to_string()))),
+            Ok(Ok(Err(error))) => return Err(origin.error(shorten(&error.to_string()))),
         })
     }
 
@@ -201,8 +206,11 @@ impl ApiClient {
         let client = self.valid_session().await.client?;
         let mut request = request.map_err(|error| ApiError::unexpected("a valid request", &error.to_string()))?;
         request.headers_mut().insert(header::ACCEPT, HeaderValue::from_static(accept));
-        let response = timeout(time_limit, client.send(request.map(Body::from))).await;
-        response.map_err(|_| ApiError::Timeout { subject })?.map_err(|error| ApiError::from_transport(&error, subject))
+        match timeout(time_limit, client.send(request.map(Body::from))).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(error)) => Err(ApiError::from_transport(&error, subject)),
+            Err(_) => Err(ApiError::Timeout { subject }),
+        }
     }
 
     /// Does the same as [`exchange`](Self::exchange), but returns an error unless the status means success.
@@ -219,12 +227,12 @@ impl ApiClient {
         if status == StatusCode::OK || status.is_success() && !is_read {
             return Ok(ResponseBody::new(response, subject, time_limit));
         }
-        // API servers send seconds, and not the date format.
-        let seconds = response.headers().get(header::RETRY_AFTER).and_then(|v| v.to_str().ok()?.trim().parse().ok());
+
+        let header_delay = retry_after_header(&response);
         // The status is sufficient for the error. The body only improves the message.
         let body = ResponseBody::new(response, subject, self.timing.request_timeout).into_object().await;
         let StatusError { message, retry_after, .. } = body.map(|body| body.to_status()).unwrap_or_default();
-        let retry_after = seconds.map(Duration::from_secs).or(retry_after);
+        let retry_after = header_delay.or(retry_after);
         Err(ApiError::Status(StatusError { code: status.as_u16(), message, retry_after }))
     }
 
@@ -244,8 +252,11 @@ impl ApiClient {
         const SUBJECT: &str = "the namespace kube-system";
         let request = NAMESPACES.requests().get(SYSTEM_NAMESPACE, &GetParams::default());
         let object = self.send(request, ACCEPT_JSON, SUBJECT, self.timing.request_timeout).await?.into_object().await?;
-        let uid = object.name().filter(|metadata| metadata.name == SYSTEM_NAMESPACE).and_then(|_| object.uid());
-        uid.ok_or_else(|| ApiError::unexpected(SUBJECT, &String::from_utf8_lossy(object.bytes())))
+        let is_expected = object.name().is_some_and(|metadata| metadata.name == SYSTEM_NAMESPACE);
+        match object.uid() {
+            Some(uid) if is_expected => Ok(uid),
+            Some(_) | None => Err(ApiError::unexpected(SUBJECT, &String::from_utf8_lossy(object.bytes()))),
+        }
     }
 
     /// Lists the current objects, page by page, and passes each of them to `each`. Returns the list's resourceVersion.
@@ -267,7 +278,8 @@ impl ApiClient {
             if head.api_version != collection.api_version || collection.checks_list_kind && got != expected {
                 return Err(ApiError::unexpected(&expected, &got));
             }
-            if *version.get_or_insert_with(|| head.resource_version.clone()) != head.resource_version {
+            let first_version = version.get_or_insert_with(|| head.resource_version.clone());
+            if *first_version != head.resource_version {
                 return Err(ApiError::unexpected("pages of one version", &head.resource_version));
             }
             match head.continue_token {
@@ -287,8 +299,9 @@ impl ApiClient {
         deadline: Instant,
         each: impl FnMut(EncodedObject) -> Result<(), String>,
     ) -> Result<ListHead, ApiError> {
+        let label_selector = collection.label.map(str::to_owned);
+        let field_selector = collection.fields.map(str::to_owned);
         // Without a resourceVersion parameter, the server returns the current state instead of a cached one.
-        let [label_selector, field_selector] = [collection.label, collection.fields].map(|one| one.map(str::to_owned));
         let parameters = ListParams { label_selector, field_selector, limit, continue_token, ..ListParams::default() };
         let request = collection.requests().list(&parameters);
         let mut body = self.send(request, collection.accept, "a list", self.timing.read_timeout).await?;
@@ -299,7 +312,8 @@ impl ApiClient {
     /// Starts a watch after `version`. [`next_event`](crate::next_event) reads its events.
     pub async fn watch(&self, collection: Collection<'_>, version: &str) -> Result<ResponseBody, ApiError> {
         let Timing { watch_timeout, request_timeout, read_timeout, .. } = self.timing;
-        let [label_selector, field_selector] = [collection.label, collection.fields].map(|one| one.map(str::to_owned));
+        let label_selector = collection.label.map(str::to_owned);
+        let field_selector = collection.fields.map(str::to_owned);
         let timeout = watch_timeout.as_secs().max(1).try_into().ok();
         let parameters =
             WatchParams { label_selector, field_selector, timeout, bookmarks: true, ..WatchParams::default() };
@@ -311,7 +325,8 @@ impl ApiClient {
 
     /// Returns the object with this name, in JSON. This needs only the permission to list its kind.
     pub async fn find(&self, collection: Collection<'_>, name: &str) -> Result<Option<EncodedObject>, ApiError> {
-        Ok(self.list_by_name(collection, name, "an object").await?.1)
+        let (_, object) = self.list_by_name(collection, name, "an object").await?;
+        Ok(object)
     }
 
     /// Returns the current resourceVersion of the cluster. To get it cheaply, this lists `collection` with a filter for one
@@ -319,7 +334,8 @@ impl ApiClient {
     pub async fn latest_version(&self, collection: Collection<'_>) -> Result<String, ApiError> {
         let namespace = collection.namespace.or(collection.is_namespaced.then_some(SYSTEM_NAMESPACE));
         let collection = Collection { namespace, ..collection };
-        Ok(self.list_by_name(collection, "no-such-object", "a resourceVersion").await?.0.resource_version)
+        let (head, _) = self.list_by_name(collection, "no-such-object", "a resourceVersion").await?;
+        Ok(head.resource_version)
     }
 
     async fn list_by_name(
@@ -331,11 +347,12 @@ impl ApiClient {
         let request = collection.requests().list(&ListParams::default().fields(&format!("metadata.name={name}")));
         let body = self.send(request, ACCEPT_JSON, subject, self.timing.request_timeout).await?;
         let mut found = None;
-        let keep = |object| {
+        let head = read_list(body, |object| {
             found = Some(object);
             Ok(())
-        };
-        Ok((read_list(body, keep).await?, found))
+        })
+        .await?;
+        Ok((head, found))
     }
 
     /// Changes an existing object by a JSON merge patch (RFC 7396).
@@ -355,7 +372,7 @@ impl ApiClient {
             Err(error) if error.code() == Some(404) => {
                 self.write(collection.requests().create(&PostParams::default(), new.to_string().into())).await
             }
-            other => other,
+            result => result,
         }
     }
 
@@ -416,4 +433,10 @@ impl ApiClient {
         let _ = body.into_object().await;
         Ok(())
     }
+}
+
+/// Returns the delay in the header `Retry-After`. API servers send seconds, and never the date format.
+fn retry_after_header(response: &http::Response<Body>) -> Option<Duration> {
+    let value = response.headers().get(header::RETRY_AFTER)?.to_str().ok()?;
+    value.trim().parse().ok().map(Duration::from_secs)
 }

@@ -184,16 +184,23 @@ impl Election {
     fn request(&self, mut lease: Lease) -> Option<Lease> {
         let gaps: usize = annotation(&lease, GAPS_ANNOTATION)?.parse().ok()?;
         let is_due = self.gaps.possible < gaps && annotation(&lease, SUCCESSOR_ANNOTATION).is_none();
+        if !is_due {
+            return None;
+        }
         annotate(&mut lease, SUCCESSOR_ANNOTATION, Some(self.own_name.clone()));
-        is_due.then_some(lease)
+        Some(lease)
     }
 
     /// Returns the Lease with its next holder, if this instance holds it, still has gaps, and was asked for it.
     fn hand_over(&self, lease: &Lease, time: Timestamp) -> Option<Lease> {
-        let own_name = annotation(lease, SUCCESSOR_ANNOTATION)?.to_owned();
-        let successor = Election { own_name, other: None, leader_until: None, gaps: DataGaps::default() };
-        (holder(lease) == self.own_name && self.gaps.certain > 0)
-            .then(|| successor.claim("", Some(lease.clone()), time))
+        let successor_name = annotation(lease, SUCCESSOR_ANNOTATION)?.to_owned();
+        if holder(lease) != self.own_name || self.gaps.certain == 0 {
+            return None;
+        }
+        // The Lease is written as if the successor had claimed it. It exists already, so `claim` needs no name.
+        let successor =
+            Election { own_name: successor_name, other: None, leader_until: None, gaps: DataGaps::default() };
+        Some(successor.claim("", Some(lease.clone()), time))
     }
 }
 
@@ -224,11 +231,15 @@ impl Candidate<'_> {
         while !stop.is_cancelled() {
             election.gaps = gaps.as_ref().map(|gaps| *gaps.borrow()).unwrap_or_default();
             let attempt = timeout(ATTEMPT_TIMEOUT, try_lead(&client, &leases, name, &mut election));
-            let error = attempt.await.unwrap_or_else(|_| Err(format!("no response within {ATTEMPT_TIMEOUT:?}"))).err();
+            let error = match attempt.await {
+                Ok(result) => result.err(),
+                Err(_) => Some(format!("no response within {ATTEMPT_TIMEOUT:?}")),
+            };
             let is_reconnected = error.is_none() && last_contact.elapsed() > LEADER_DURATION;
             if error.is_none() {
                 last_contact = Instant::now();
             }
+
             let leader_until = election.leader_until(Instant::now());
             let is_leader = leader_until.is_some();
             report(Standing { leader_until, error: error.clone(), is_reconnected });
@@ -241,13 +252,19 @@ impl Candidate<'_> {
                 (Some(error), _) => tracing::debug!(error, "cannot read or write the Lease"),
                 (None, _) => {}
             }
-            let has_resigned = std::mem::replace(&mut was_leader, is_leader) && !is_leader;
+
+            let has_resigned = was_leader && !is_leader;
+            was_leader = is_leader;
             let pause = if error.is_some() || has_resigned { RETRY_INTERVAL } else { RENEW_INTERVAL };
             stop.run_until_cancelled(sleep(pause)).await;
         }
+
         report(Standing::default());
-        if was_leader && !matches!(timeout(ATTEMPT_TIMEOUT, release(&leases, name, &election)).await, Ok(Ok(()))) {
-            tracing::warn!(identity, "cannot release the Lease; the next leader starts after {LEASE_DURATION:?}");
+        if was_leader {
+            let released = timeout(ATTEMPT_TIMEOUT, release(&leases, name, &election)).await;
+            if !matches!(released, Ok(Ok(()))) {
+                tracing::warn!(identity, "cannot release the Lease; the next leader starts after {LEASE_DURATION:?}");
+            }
         }
     }
 }
@@ -255,7 +272,8 @@ impl Candidate<'_> {
 /// Reads the Lease, and acquires or renews it unless another instance holds it.
 async fn try_lead(client: &Client, leases: &Api<Lease>, name: &str, election: &mut Election) -> Result<(), String> {
     let lease = leases.get_opt(name).await.map_err(|error| root_cause(&error))?;
-    if !election.observe(Instant::now(), lease.as_ref()) {
+    let may_lead = election.observe(Instant::now(), lease.as_ref());
+    if !may_lead {
         let Some(request) = lease.and_then(|lease| election.request(lease)) else { return Ok(()) };
         return replace(leases, name, &request).await;
     }
@@ -267,12 +285,14 @@ async fn try_lead(client: &Client, leases: &Api<Lease>, name: &str, election: &m
         }
         return replace(leases, name, &next).await;
     }
+
     let is_new = lease.is_none();
     let claim = election.claim(name, lease, Timestamp::now());
     let sent_at = Instant::now();
-    let written = match is_new {
-        true => leases.create(&PostParams::default(), &claim).await,
-        false => leases.replace(name, &PostParams::default(), &claim).await,
+    let written = if is_new {
+        leases.create(&PostParams::default(), &claim).await
+    } else {
+        leases.replace(name, &PostParams::default(), &claim).await
     };
     match written {
         Ok(_) => election.renewed(sent_at),
@@ -280,8 +300,9 @@ async fn try_lead(client: &Client, leases: &Api<Lease>, name: &str, election: &m
         Err(kube::Error::Api(status)) if status.code == 409 => {}
         Err(kube::Error::Api(status)) if status.code == 404 && is_new => {
             let name = leases.namespace().expect("Leases have a namespace");
-            let error = |error| format!("cannot create namespace {name}: {}", root_cause(&error));
-            create_namespace(client, name).await.map_err(error)?;
+            if let Err(error) = create_namespace(client, name).await {
+                return Err(format!("cannot create namespace {name}: {}", root_cause(&error)));
+            }
             return Err(format!("namespace {name} did not exist"));
         }
         Err(error) => return Err(root_cause(&error)),

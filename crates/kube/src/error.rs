@@ -107,13 +107,11 @@ impl ApiError {
 
     /// Classifies an error of the HTTP client. `subject` names the awaited response, such as "a list".
     pub(crate) fn from_transport(error: &kube::Error, subject: &'static str) -> ApiError {
-        let causes = iter::successors(error.source(), |&cause| cause.source());
-        let has_cause = |kind| causes.clone().any(|cause| cause.downcast_ref().map(io::Error::kind) == Some(kind));
         match error {
-            _ if has_cause(io::ErrorKind::TimedOut) => ApiError::Timeout { subject },
+            _ if has_cause(error, io::ErrorKind::TimedOut) => ApiError::Timeout { subject },
             kube::Error::Auth(error) => ApiError::Credentials(describe_auth_error(error)),
             // The TLS layer uses this kind for invalid data. Sockets never return it.
-            _ if has_cause(io::ErrorKind::InvalidData) => ApiError::Tls(shorten(&root_cause(error))),
+            _ if has_cause(error, io::ErrorKind::InvalidData) => ApiError::Tls(shorten(&root_cause(error))),
             _ => ApiError::Connect(shorten(&root_cause(error))),
         }
     }
@@ -172,4 +170,10 @@ impl ApiError {
             | ApiError::TooManyObjects { .. } => false,
         }
     }
+}
+
+/// Reports whether one of the causes of `error` is an I/O error of this kind.
+fn has_cause(error: &kube::Error, kind: io::ErrorKind) -> bool {
+    let mut causes = iter::successors(error.source(), |&cause| cause.source());
+    causes.any(|cause| cause.downcast_ref().map(io::Error::kind) == Some(kind))
 }

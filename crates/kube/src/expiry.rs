@@ -34,13 +34,9 @@ impl Expiry {
         let user = &config.auth_info;
         let token = user.token.as_ref().map(|token| token.expose_secret().as_bytes().to_vec());
         let certificate = user.client_certificate_data.as_ref().and_then(|data| BASE64_STANDARD.decode(data).ok());
-        let read = |inline: Option<Vec<u8>>, file: &Option<String>| match inline {
-            Some(bytes) => Some((bytes, false)),
-            None => Some((fs::read(file.as_ref()?).ok()?, true)),
-        };
-        let token = read(token, &user.token_file)
+        let token = inline_or_file(token, &user.token_file)
             .and_then(|(text, in_file)| Some(Expiry::new("token", token_validity(&text)?, in_file, now)));
-        let certificate = read(certificate, &user.client_certificate).and_then(|(text, in_file)| {
+        let certificate = inline_or_file(certificate, &user.client_certificate).and_then(|(text, in_file)| {
             let leaf = pem::parse_many(text).ok()?.into_iter().find(|block| block.tag() == "CERTIFICATE")?;
             Some(Expiry::new("client_certificate", certificate_validity(leaf.contents())?, in_file, now))
         });
@@ -67,6 +63,8 @@ impl Expiry {
         }
     }
 
+    /// Describes the end of a credential with this validity.
+    ///
     /// `in_file` is true for a credential in a file of its own, which another program probably renews. The kubelet does
     /// so after four fifths of the lifetime, so the warning waits for the last sixth.
     fn new(credential: &'static str, (start, at): Validity, in_file: bool, now: Timestamp) -> Expiry {
@@ -83,12 +81,26 @@ impl fmt::Display for Expiry {
     }
 }
 
+/// Returns a credential that is either `inline` in the kubeconfig or in a `file`, and true if it is from the file.
+fn inline_or_file(inline: Option<Vec<u8>>, file: &Option<String>) -> Option<(Vec<u8>, bool)> {
+    match inline {
+        Some(bytes) => Some((bytes, false)),
+        None => Some((fs::read(file.as_ref()?).ok()?, true)),
+    }
+}
+
 /// Reads the claims `iat` and `exp` of a JSON Web Token (RFC 7519), without a check of its signature.
 fn token_validity(token: &[u8]) -> Option<Validity> {
     let claims = BASE64_URL_SAFE_NO_PAD.decode(token.split(|octet| *octet == b'.').nth(1)?).ok()?;
     let claims: Value = serde_json::from_slice(&claims).ok()?;
-    let time = |claim: &Value| Timestamp::from_second(claim.as_f64()? as i64).ok();
-    Some((time(&claims["iat"]).unwrap_or(Timestamp::UNIX_EPOCH), time(&claims["exp"])?))
+    let start = claim_time(&claims["iat"]).unwrap_or(Timestamp::UNIX_EPOCH);
+    let end = claim_time(&claims["exp"])?;
+    Some((start, end))
+}
+
+/// Converts the value of a claim, in seconds since 1970, into a time.
+fn claim_time(claim: &Value) -> Option<Timestamp> {
+    Timestamp::from_second(claim.as_f64()? as i64).ok()
 }
 
 fn certificate_validity(der: &[u8]) -> Option<Validity> {

@@ -78,8 +78,11 @@ impl Forwarder {
     /// 401, renews them for the next request. The failed request is not repeated.
     async fn send(&self, request: http::Request<Body>) -> Result<http::Response<Body>, tower::BoxError> {
         if self.is_expiry_check_due() {
-            self.api.expiries().await.iter().for_each(|expiry| expiry.warn_if_near(self.api.name()));
+            for expiry in self.api.expiries().await {
+                expiry.warn_if_near(self.api.name());
+            }
         }
+
         let mut session = self.api.valid_session().await;
         if let Err(error) = &session.client {
             // The credential plugin has failed or not run yet.
@@ -88,13 +91,17 @@ impl Forwarder {
         }
         let generation = session.generation;
         let client = session.client?;
-        if let Err(error) = self.confirm_identity(generation).await
-            // A read gets its own status, such as 401, so that the caller does not take the API server for dead.
-            && !(error.code().is_some() && request.method() == http::Method::GET)
-        {
-            self.api.renew(generation, &error).await;
-            return Err(error.into());
+
+        if let Err(error) = self.confirm_identity(generation).await {
+            // If the API server has refused the check, a read is still sent. The caller then gets a status, such as 401,
+            // and does not take the API server for dead.
+            let is_refused_read = error.code().is_some() && request.method() == http::Method::GET;
+            if !is_refused_read {
+                self.api.renew(generation, &error).await;
+                return Err(error.into());
+            }
         }
+
         let result = client.send(request).await;
         let problem = match &result {
             Ok(response) if response.status() != http::StatusCode::UNAUTHORIZED => return Ok(result?),
@@ -109,7 +116,11 @@ impl Forwarder {
     fn is_expiry_check_due(&self) -> bool {
         let mut next = self.next_expiry_check.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        (*next <= now).then(|| *next = now + EXPIRY_INTERVAL).is_some()
+        let is_due = *next <= now;
+        if is_due {
+            *next = now + EXPIRY_INTERVAL;
+        }
+        is_due
     }
 
     /// Checks that the API server belongs to the same cluster, unless the session `generation` has just passed this

@@ -50,13 +50,15 @@ pub(crate) async fn read_list(
     each: impl FnMut(EncodedObject) -> Result<(), String>,
 ) -> Result<ListHead, ApiError> {
     let mut reader = ListReader { body, each, objects: None, type_meta: TypeMeta::default(), metadata: None };
-    match reader.body.is_protobuf {
-        true => reader.read_protobuf().await?,
-        false => reader.read_json().await?,
+    if reader.body.is_protobuf {
+        reader.read_protobuf().await?;
+    } else {
+        reader.read_json().await?;
     }
-    let missing = |field| ApiError::Protocol(format!("the list has no {field}"));
-    let required = |text: &str, field| if text.is_empty() { Err(missing(field)) } else { Ok(text.to_owned()) };
-    reader.objects.ok_or_else(|| missing("items"))?;
+
+    if reader.objects.is_none() {
+        return Err(missing("items"));
+    }
     let metadata = reader.metadata.ok_or_else(|| missing("metadata"))?;
     Ok(ListHead {
         api_version: required(&reader.type_meta.api_version, "apiVersion")?,
@@ -64,6 +66,15 @@ pub(crate) async fn read_list(
         resource_version: required(metadata.resource_version(), "metadata.resourceVersion")?,
         continue_token: metadata.r#continue.filter(|token| !token.is_empty()),
     })
+}
+
+/// Returns `text`, the value of the list's `field`, or an error if it is empty.
+fn required(text: &str, field: &str) -> Result<String, ApiError> {
+    if text.is_empty() { Err(missing(field)) } else { Ok(text.to_owned()) }
+}
+
+fn missing(field: &str) -> ApiError {
+    ApiError::Protocol(format!("the list has no {field}"))
 }
 
 struct ListReader<F> {
@@ -112,9 +123,10 @@ impl<F: FnMut(EncodedObject) -> Result<(), String>> ListReader<F> {
     }
 
     async fn read_json_items(&mut self) -> Result<(), ApiError> {
-        if self.objects.replace(0).is_some() {
+        if self.objects.is_some() {
             return Err(self.body.invalid("expected one field \"items\""));
         }
+        self.objects = Some(0);
         if !self.skip(b'[').await? {
             // Go encodes a nil slice as null.
             return self.json_field::<()>("array of items").await;
@@ -134,8 +146,11 @@ impl<F: FnMut(EncodedObject) -> Result<(), String>> ListReader<F> {
 
     /// Takes a punctuation mark if it comes next, and reports whether it did.
     async fn skip(&mut self, mark: u8) -> Result<bool, ApiError> {
-        let is_next = self.body.peek_json().await?.ok_or_else(|| self.truncated())? == mark;
-        self.body.take(is_next.into());
+        let Some(next) = self.body.peek_json().await? else { return Err(self.truncated()) };
+        let is_next = next == mark;
+        if is_next {
+            self.body.take(1);
+        }
         Ok(is_next)
     }
 
@@ -144,7 +159,8 @@ impl<F: FnMut(EncodedObject) -> Result<(), String>> ListReader<F> {
     }
 
     async fn json_field<T: DeserializeOwned>(&mut self, name: &str) -> Result<T, ApiError> {
-        Ok(self.json_value(name, MAX_FIELD).await?.0)
+        let (value, _) = self.json_value(name, MAX_FIELD).await?;
+        Ok(value)
     }
 
     /// Consumes the next JSON value, of at most `limit` bytes. Returns it parsed and as text. Errors call it `name`.
@@ -193,7 +209,10 @@ impl<F: FnMut(EncodedObject) -> Result<(), String>> ListReader<F> {
         while self.body.offset() < end {
             match self.field_header().await? {
                 (1, length) => self.metadata = Some(self.message("metadata", length).await?),
-                (2, length) => self.bytes(length).await.and_then(|item| self.emit(EncodedObject::Protobuf(item)))?,
+                (2, length) => {
+                    let item = self.bytes(length).await?;
+                    self.emit(EncodedObject::Protobuf(item))?;
+                }
                 (_, length) => _ = self.bytes(length).await?,
             }
         }
@@ -208,8 +227,9 @@ impl<F: FnMut(EncodedObject) -> Result<(), String>> ListReader<F> {
     async fn field_header(&mut self) -> Result<(usize, usize), ApiError> {
         self.body.fill(MAX_FIELD_HEADER).await?;
         let mut rest = &self.body.buffer[..];
-        let mut number = || prost::decode_length_delimiter(&mut rest);
-        let header = match (number(), number()) {
+        let key = prost::decode_length_delimiter(&mut rest);
+        let length_or_value = prost::decode_length_delimiter(&mut rest);
+        let header = match (key, length_or_value) {
             // The last three bits of the key are the wire type: 0 for a number, 2 for a value with a length.
             (Ok(key), Ok(_)) if key & 7 == 0 => (key >> 3, 0),
             (Ok(key), Ok(length)) if key & 7 == 2 => (key >> 3, length),

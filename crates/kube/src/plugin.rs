@@ -81,9 +81,9 @@ pub async fn fetch_credential(user: &mut AuthInfo, time_limit: Duration) -> Resu
 
 /// Stores the credential that a plugin has printed. Returns the time to run the plugin again.
 fn apply_credential(user: &mut AuthInfo, output: &[u8]) -> Result<Option<Instant>, String> {
-    let credential: Option<ExecCredential> = serde_saphyr::from_slice(output).ok();
-    let credential =
-        credential.and_then(|c| c.status).ok_or("the credential plugin printed no valid ExecCredential")?;
+    let Ok(ExecCredential { status: Some(credential) }) = serde_saphyr::from_slice(output) else {
+        return Err("the credential plugin printed no valid ExecCredential".to_owned());
+    };
     match (credential.token, credential.client_certificate_data, credential.client_key_data) {
         (token, Some(certificate), Some(key)) => {
             user.client_certificate_data = Some(BASE64_STANDARD.encode(certificate));
@@ -95,6 +95,7 @@ fn apply_credential(user: &mut AuthInfo, output: &[u8]) -> Result<Option<Instant
             return Err("the credential plugin printed neither a token nor a certificate with its key".to_owned());
         }
     }
+
     let Some(expiry) = credential.expiration_timestamp else { return Ok(None) };
     let expiry: Timestamp =
         expiry.parse().map_err(|_| "the credential plugin's expirationTimestamp is not an RFC 3339 time".to_owned())?;
@@ -131,6 +132,8 @@ async fn run_plugin(
     let mut process =
         PluginProcess::start(&mut command).map_err(|error| describe_start_error(exec, program, &error))?;
     let (stdout, mut stderr) = process.take_pipes().ok_or("the credential plugin has no output")?;
+
+    // Both pipes are read while the plugin runs, because a full pipe would block it.
     let mut output = Vec::new();
     let (ended, read) = {
         let read_output = async { stdout.take(MAX_OUTPUT_BYTES).read_to_end(&mut output).await };
@@ -146,6 +149,7 @@ async fn run_plugin(
             Either::Right((read, end)) => (end.await, Some(read)),
         }
     };
+
     if let Some((Err(error), ())) = read {
         return Err(format!("the credential plugin's output cannot be read: {error}"));
     }
@@ -194,7 +198,7 @@ pub fn describe_auth_error(error: &AuthError) -> String {
             shorten(&format!("{cmd} ended with {}", out.status)) + &message
         }
         AuthError::AuthExecParse(_) => "the credential plugin printed no valid ExecCredential".to_owned(),
-        other => shorten(&other.to_string()),
+        _ => shorten(&error.to_string()),
     }
 }
 

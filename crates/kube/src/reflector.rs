@@ -208,6 +208,7 @@ impl<'a, S: ReflectorStore> Reflector<'a, S> {
             }
             self.relist_at = Instant::now() + delay.max(timing.relist_retry_delay);
         }
+
         let watches = self.scopes.iter_mut().map(|scope| Box::pin(scope.watch_until_lost(&self.context)));
         let (scope, error, generation) = tokio::select! {
             (failure, _, _) = select_all(watches) => failure,
@@ -216,7 +217,8 @@ impl<'a, S: ReflectorStore> Reflector<'a, S> {
             _ = relist_requests.changed() => return,
         };
         self.can_watch = false;
-        sleep(self.context.handle_error(scope, &error, generation).await).await;
+        let delay = self.context.handle_error(scope, &error, generation).await;
+        sleep(delay).await;
     }
 
     /// Lists the objects of all scopes, and then passes them to the store together.
@@ -228,21 +230,30 @@ impl<'a, S: ReflectorStore> Reflector<'a, S> {
         let mut list = S::List::default();
         let mut versions = Vec::new();
         for index in 0..self.scopes.len() {
-            let listed = self.list_scope(self.scopes[index].namespace, &mut list).await;
-            versions.push(listed.inspect_err(|error| self.skips_pages |= error.reason() == ErrorReason::Gone)?);
+            match self.list_scope(self.scopes[index].namespace, &mut list).await {
+                Ok(version) => versions.push(version),
+                Err(error) => {
+                    // The continue token has expired before the last page, and could do so again.
+                    self.skips_pages |= error.reason() == ErrorReason::Gone;
+                    return Err(error);
+                }
+            }
         }
         store.complete(&mut list).await?;
         store.confirm_identity().await?;
         if !S::ACCEPTS_OLDER_LISTS {
             self.check_versions(&versions)?;
         }
-        store.replace(list, &versions, !self.can_watch).await;
+
+        let is_resync = !self.can_watch;
+        store.replace(list, &versions, is_resync).await;
         for (scope, version) in self.scopes.iter_mut().zip(versions) {
             scope.advance(store, version);
         }
         let jitter = 0.9 + 0.2 * random() as f64 / u64::MAX as f64;
         self.relist_at = Instant::now() + connection.api.timing().relist_interval.mul_f64(jitter);
-        (self.can_watch, self.skips_pages) = (true, false);
+        self.can_watch = true;
+        self.skips_pages = false;
         connection.report(ReflectorActivity::ListCompleted);
         self.context.record_response();
         Ok(())
@@ -255,13 +266,12 @@ impl<'a, S: ReflectorStore> Reflector<'a, S> {
         let tried_first = self.context.collection.api_version;
         let mut other_versions = self.api_versions.iter().filter(|version| **version != tried_first);
         loop {
-            let collect = |object| store.collect(list, &object);
-            match (
-                connection.api.list(self.context.collection(namespace), page_size, collect).await,
-                other_versions.next(),
-            ) {
-                (Err(error), Some(other)) if error.code() == Some(404) => self.context.collection.api_version = other,
-                (result, _) => return result,
+            let collection = self.context.collection(namespace);
+            let result = connection.api.list(collection, page_size, |object| store.collect(list, &object)).await;
+            let is_missing = result.as_ref().is_err_and(|error| error.code() == Some(404));
+            match other_versions.next() {
+                Some(api_version) if is_missing => self.context.collection.api_version = api_version,
+                Some(_) | None => return result,
             }
         }
     }
@@ -270,7 +280,10 @@ impl<'a, S: ReflectorStore> Reflector<'a, S> {
     /// each watched namespace. Repeatedly older lists are accepted, because they suggest a restored backup.
     fn check_versions(&mut self, versions: &[String]) -> Result<(), ApiError> {
         // Every scope counts its older lists, so no error may end the loop early.
-        let results: Vec<_> = self.scopes.iter_mut().zip(versions).map(|(s, got)| s.version.check_list(got)).collect();
+        let mut results = Vec::new();
+        for (scope, version) in self.scopes.iter_mut().zip(versions) {
+            results.push(scope.version.check_list(version));
+        }
         let restored = results.into_iter().collect::<Result<Vec<bool>, ApiError>>()?;
         if let Some(index) = restored.iter().position(|&is_restored| is_restored) {
             tracing::warn!(
@@ -366,7 +379,9 @@ impl<'a> WatchScope<'a> {
     /// Records that all changes up to `version` were received.
     fn advance(&mut self, store: &impl ReflectorStore, version: String) {
         store.record_version(self.namespace, &version);
-        (self.version, self.last_contact, self.expects_event) = (KnownVersion::new(version), Instant::now(), false);
+        self.version = KnownVersion::new(version);
+        self.last_contact = Instant::now();
+        self.expects_event = false;
     }
 
     /// Repeats watches until an error requires a new list. Returns this scope's ID, the error, and the number of the API
@@ -384,6 +399,7 @@ impl<'a> WatchScope<'a> {
             if result.is_ok() && progress == WatchProgress::Opened {
                 result = self.check_idle_watch(context, start.elapsed()).await;
             }
+
             // An opened watch without any event may hide missed changes, and so does a long time without contact.
             let may_have_missed_events =
                 progress == WatchProgress::Opened || self.last_contact.elapsed() >= timing.max_resume_age;
@@ -393,6 +409,7 @@ impl<'a> WatchScope<'a> {
             let fails_again = has_failed && reason.is_some() && progress == WatchProgress::Requested;
             let may_have_restarted = reason == Some(ErrorReason::Connect) || fails_again;
             has_failed = reason.is_some();
+
             let pause = match result {
                 Err(error) if may_have_missed_events || may_have_restarted || !error.permits_resume() => {
                     return (self.id, error, generation);
@@ -469,7 +486,8 @@ impl<'a> WatchScope<'a> {
         let latest = api.latest_version(context.collection(self.namespace)).await.map_err(|_| ApiError::EmptyWatch)?;
         self.version.check(&latest)?;
         sleep(CONNECTION_REUSE_DELAY).await;
-        (self.expects_event, self.last_contact) = (latest != self.version.as_str(), Instant::now());
+        self.expects_event = latest != self.version.as_str();
+        self.last_contact = Instant::now();
         context.record_response();
         Ok(())
     }

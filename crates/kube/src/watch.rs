@@ -60,7 +60,7 @@ pub async fn next_event(body: &mut ResponseBody) -> Result<Option<(EventKind, En
         "DELETED" => Ok(Some((EventKind::Deleted, object))),
         "BOOKMARK" => Ok(Some((EventKind::Bookmark, object))),
         "ERROR" => Err(ApiError::Status(object.to_status())),
-        other => Err(ApiError::unexpected("the type of a watch event", other)),
+        unknown => Err(ApiError::unexpected("the type of a watch event", unknown)),
     }
 }
 
@@ -70,7 +70,10 @@ async fn next_frame(body: &mut ResponseBody) -> Result<Option<Bytes>, ApiError> 
     body.fill(HEADER).await?;
     let Some(&header) = body.buffer.first_chunk() else { return Ok(None) };
     let length = check_length(u32::from_be_bytes(header) as usize)?;
-    Ok(body.fill(HEADER + length).await?.then(|| body.take(HEADER + length).slice(HEADER..)))
+    if !body.fill(HEADER + length).await? {
+        return Ok(None);
+    }
+    Ok(Some(body.take(HEADER + length).slice(HEADER..)))
 }
 
 /// Takes the next event in JSON: the next line that is not blank.

@@ -31,7 +31,9 @@ fn groups() -> MutexGuard<'static, PluginGroups> {
 pub fn kill_plugins() {
     let mut groups = groups();
     groups.is_stopping = true;
-    groups.running.iter().for_each(|group| kill(*group));
+    for group in &groups.running {
+        kill(*group);
+    }
 }
 
 fn kill(group: Pid) {

@@ -42,20 +42,23 @@ impl PluginMessage {
     /// Returns the message in one line without control characters, or `None` if it is empty.
     pub fn text(&self) -> Option<String> {
         let text = if self.is_shortened {
-            // The cuts can be within a character.
-            let part = |bytes| String::from_utf8_lossy(bytes).trim_matches(char::REPLACEMENT_CHARACTER).to_owned();
-            format!("{} {OMITTED} {}", part(&self.beginning), part(&self.end))
+            format!("{} {OMITTED} {}", decode_part(&self.beginning), decode_part(&self.end))
         } else {
             String::from_utf8_lossy(&[&self.beginning[..], &self.end].concat()).into_owned()
         };
         let text = without_escape_sequences(&text);
         let lines: Vec<String> = text
             .lines()
-            .map(|line| line.chars().filter(|c| !c.is_control()).collect::<String>().trim().to_owned())
+            .map(|line| line.replace(char::is_control, "").trim().to_owned())
             .filter(|line| !line.is_empty())
             .collect();
         (!lines.is_empty()).then(|| lines.join(" | "))
     }
+}
+
+/// Decodes a part of a text in UTF-8. Characters that the cut has split at either end are dropped.
+fn decode_part(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).trim_matches(char::REPLACEMENT_CHARACTER).to_owned()
 }
 
 /// Removes escape sequences for colours (ECMA-48 section 5.4).
@@ -63,7 +66,9 @@ fn without_escape_sequences(text: &str) -> String {
     let mut parts = text.split("\x1b[");
     let mut plain = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        plain += part.trim_start_matches(|c: char| ('\x20'..='\x3f').contains(&c)).get(1..).unwrap_or_default();
+        // A sequence consists of parameters, such as `1;31`, and one final letter.
+        let after_parameters = part.trim_start_matches(|character: char| ('\x20'..='\x3f').contains(&character));
+        plain += after_parameters.get(1..).unwrap_or_default();
     }
     plain
 }
@@ -96,11 +101,13 @@ impl PluginReport<'_> {
             variables(self.exec).map(|(name, _)| format!("{}={OMITTED}", shell_word(name))).collect();
         words.push(format!("KUBERNETES_EXEC_INFO={}", shell_word(self.info)));
         words.push(shell_word(self.exec.command.as_deref().unwrap_or_default()));
-        words.extend(arguments(self.exec).map(|(shown, secret)| match (shown.strip_suffix('='), secret) {
-            (_, None) => shell_word(shown),
-            (Some(name), Some(_)) => format!("{}={OMITTED}", shell_word(name)),
-            (None, Some(_)) => OMITTED.to_owned(),
-        }));
+        for (shown, secret) in arguments(self.exec) {
+            words.push(match (shown.strip_suffix('='), secret) {
+                (_, None) => shell_word(shown),
+                (Some(name), Some(_)) => format!("{}={OMITTED}", shell_word(name)),
+                (None, Some(_)) => OMITTED.to_owned(),
+            });
+        }
         words.join(" ")
     }
 }
@@ -124,29 +131,45 @@ fn is_secret(value: &str) -> bool {
 
 /// Splits each argument of a plugin into the part that may be shown, and the secret after it. Secrets are the values in
 /// `--token=VALUE` and `--token VALUE`.
-fn arguments(exec: &ExecConfig) -> impl Iterator<Item = (&str, Option<&str>)> {
+fn arguments(exec: &ExecConfig) -> Vec<(&str, Option<&str>)> {
+    let mut parts = Vec::new();
     let mut previous = "";
-    exec.args.iter().flatten().map(move |argument| {
-        let option = std::mem::replace(&mut previous, argument);
-        match argument.split_once('=') {
-            _ if option.starts_with('-') && is_secret_name(option) && is_secret(argument) => ("", Some(&**argument)),
-            Some((name, value)) if is_secret_name(name) && is_secret(value) => (&argument[..=name.len()], Some(value)),
-            _ => (&**argument, None),
+    for argument in exec.args.iter().flatten().map(String::as_str) {
+        let follows_secret_option = previous.starts_with('-') && is_secret_name(previous);
+        if follows_secret_option && is_secret(argument) {
+            parts.push(("", Some(argument)));
+        } else if let Some((name, value)) = argument.split_once('=')
+            && is_secret_name(name)
+            && is_secret(value)
+        {
+            parts.push((&argument[..=name.len()], Some(value)));
+        } else {
+            parts.push((argument, None));
         }
-    })
+        previous = argument;
+    }
+    parts
 }
 
 /// Masks the secret values of the kubeconfig in a plugin's message.
-fn mask_secrets(text: String, exec: &ExecConfig) -> String {
-    let of_variables = variables(exec).filter(|(name, value)| is_secret_name(name) && is_secret(value));
-    let secrets = of_variables.map(|(_, value)| value).chain(arguments(exec).filter_map(|(_, secret)| secret));
-    secrets.fold(text, |text, secret| text.replace(secret, OMITTED))
+fn mask_secrets(mut text: String, exec: &ExecConfig) -> String {
+    for (name, value) in variables(exec) {
+        if is_secret_name(name) && is_secret(value) {
+            text = text.replace(value, OMITTED);
+        }
+    }
+    for (_, secret) in arguments(exec) {
+        if let Some(secret) = secret {
+            text = text.replace(secret, OMITTED);
+        }
+    }
+    text
 }
 
 /// Quotes a word for the shell if necessary.
 fn shell_word(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=@%+,".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
+    let is_plain = word.chars().all(|character| character.is_ascii_alphanumeric() || "-_./:=@%+,".contains(character));
+    if is_plain && !word.is_empty() {
         return word.to_owned();
     }
     format!("'{}'", word.replace('\'', r"'\''"))
