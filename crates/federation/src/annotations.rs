@@ -146,8 +146,8 @@ impl Placement {
             // It is read separately, because it must count even if another annotation is invalid.
             RECORDED_DATA_ANNOTATION => {}
             SETTLED_WIDTHS_ANNOTATION => {
-                let invalid = |error| format!(r#"{error}; expected JSON such as {{"Deployment/web": 2}}"#);
-                self.settled_widths = serde_json::from_str(value).map_err(invalid)?;
+                self.settled_widths = serde_json::from_str(value)
+                    .map_err(|error| format!(r#"{error}; expected JSON such as {{"Deployment/web": 2}}"#))?;
             }
             _ => {
                 if let Some(intended) = intended_annotation(name) {
@@ -187,16 +187,16 @@ fn parse_names(value: &str) -> Result<Vec<String>, String> {
 }
 
 fn parse_word<T: Copy>(value: &str, words: &[(&str, T)]) -> Result<T, String> {
-    words.iter().find(|(word, _)| *word == value).map(|(_, meaning)| *meaning).ok_or_else(|| {
-        let valid: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
-        format!("{} is invalid; valid values: {}", quote(value), valid.join(", "))
-    })
+    if let Some((_, meaning)) = words.iter().find(|(word, _)| *word == value) {
+        return Ok(*meaning);
+    }
+    let valid: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
+    Err(format!("{} is invalid; valid values: {}", quote(value), valid.join(", ")))
 }
 
 /// Returns the placement annotation of which `unknown` is probably a misspelling. The DNS server's annotations also start
 /// with `signpost.dev/`, but differ too much to match.
 fn intended_annotation(unknown: &str) -> Option<&'static str> {
-    let simplify = |name: &str| name.to_ascii_lowercase().replace(['-', '_'], "");
     let written = simplify(unknown.strip_prefix(DOMAIN)?);
     let candidates = PLACEMENT_ANNOTATIONS.into_iter().filter_map(|annotation| {
         let name = simplify(annotation.strip_prefix(DOMAIN)?);
@@ -205,6 +205,11 @@ fn intended_annotation(unknown: &str) -> Option<&'static str> {
         (distance <= name.len() / 3).then_some((distance, annotation))
     });
     candidates.min().map(|(_, annotation)| annotation)
+}
+
+/// Returns a name in lower case and without separators, so that `onDelete` equals `on-delete`.
+fn simplify(name: &str) -> String {
+    name.to_ascii_lowercase().replace(['-', '_'], "")
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Failed, MemberState, PodCapacity, Progress, SETTLING_TIME, backoff};
+use cluster::{Failed, MemberState, SETTLING_TIME, backoff};
 use jiff::Timestamp;
 use member::{REPLICAS_PATH, replicas_difference};
 use placement::{CREATION_DELAY, SETTLED_AFTER, Unassigned};
@@ -33,13 +33,15 @@ use step::{MemberCopy, Step};
 
 use crate::annotations::{ON_DELETE_ANNOTATION, OnClusterLoss, RECORDED_DATA_ANNOTATION};
 use crate::federated::{FederatedObject, is_copy};
-use crate::layout::NamespaceLayout;
+use crate::layout::{Assignment, NamespaceLayout};
 use crate::model::{
     Balancer, CASCADE_FINALIZERS, ClusterLabels, ClusterName, FINALIZER, HashMap, Kind, MemberObject, ObjectRef,
     RECORD_LABEL, Revision, keys_of,
 };
 use crate::read::{read_federated, read_member};
-use crate::report::{CopyReport, DATA_LOST, PropagationState, describe_survival, placed_condition, status_patch};
+use crate::report::{
+    CopyReport, DATA_LOST, PropagationState, describe_survival, has_current_template, placed_condition, status_patch,
+};
 use crate::request::{
     ApiCall, Failure, FailureReason, FederationRequest, MemberRequest, Precondition, Refusal, Response, Target,
     UserEvent,
@@ -254,32 +256,23 @@ impl Controller {
     /// Sets whether this instance is the leader. Only the leader produces requests, but every instance processes events.
     pub fn set_leader(&mut self, is_leader: bool) {
         if is_leader && !self.is_leader {
-            // Searches of an earlier leadership are outdated.
-            let progress = self.clusters.values_mut().flat_map(|cluster| cluster.progress.values_mut());
-            progress.for_each(|progress| (progress.content, progress.presence) = (None, None));
+            // The results of searches during an earlier leadership are outdated.
+            for progress in self.clusters.values_mut().flat_map(|cluster| cluster.progress.values_mut()) {
+                progress.content = None;
+                progress.presence = None;
+            }
             self.push_all();
         }
         self.is_leader = is_leader;
     }
 
+    /// Stores what `event` reports, and queues the objects that it may affect.
     pub fn handle(&mut self, now: Timestamp, event: Observation) {
         match event {
             Observation::KindsDiscovered(kinds) => self.kinds_discovered(kinds),
             Observation::ListOverdue(kind) => _ = self.awaited.remove(&kind),
-            Observation::ClusterKindsListed(names) if names == self.cluster_kinds => {}
-            Observation::ClusterKindsListed(names) => {
-                self.cluster_kinds = names;
-                let copied = self.federated.values().filter(|object| !self.is_local(object));
-                self.watched.extend(copied.map(|object| object.key.kind).collect::<Vec<_>>());
-                self.push_all();
-            }
-            Observation::ConfigurationKindsListed(patterns) if patterns == self.configuration_kinds => {}
-            Observation::ConfigurationKindsListed(patterns) => {
-                self.federated.values_mut().for_each(|one| one.is_stateful = one.key.kind.is_stateful(&patterns));
-                self.configuration_kinds = patterns;
-                self.outdate_all_layouts();
-                self.push_all();
-            }
+            Observation::ClusterKindsListed(names) => self.cluster_kinds_listed(names),
+            Observation::ConfigurationKindsListed(patterns) => self.configuration_kinds_listed(patterns),
             Observation::FederatedListed { kind, revision, objects } => self.federated_listed(kind, revision, objects),
             Observation::FederatedStored(object) => self.federated_stored(*object),
             Observation::FederatedRemoved { key, uid } => {
@@ -288,32 +281,15 @@ impl Controller {
                 }
             }
             Observation::RecordsListed(records) => self.records_listed(&records),
-            Observation::RestoreConfirmed(revision) => {
-                self.guard.confirm(revision);
-                let deleted = self.deleting.iter().filter_map(|key| self.federated.get(key));
-                self.needed_record = deleted.map(|object| self.guard.stamp(object.revision)).max().unwrap_or_default();
-                self.push_all();
-            }
+            Observation::RestoreConfirmed(revision) => self.restore_confirmed(revision),
             Observation::MemberRefused { cluster, kind, refusal } => self.member_refused(now, &cluster, kind, refusal),
             Observation::MemberListed { cluster, kind, objects } => self.member_listed(now, &cluster, kind, objects),
             Observation::MemberStored { cluster, object } => self.member_stored(now, &cluster, object),
             Observation::MemberRemoved { cluster, key, uid } => self.member_removed(&cluster, &key, &uid),
             Observation::MemberReachable { cluster, is_reachable } => {
-                if let Some(state) = self.clusters.get_mut(&cluster).filter(|state| state.is_reachable != is_reachable)
-                {
-                    state.set_reachable(now, is_reachable);
-                    self.cluster_changed(&cluster);
-                    self.outdate_all_layouts();
-                    self.push_workloads_at(now + SETTLING_TIME);
-                }
+                self.member_reachable(now, &cluster, is_reachable)
             }
-            Observation::MemberDead { cluster, is_dead } => {
-                if let Some(state) = self.clusters.get_mut(&cluster).filter(|state| state.is_dead != is_dead) {
-                    state.is_dead = is_dead;
-                    self.cluster_changed(&cluster);
-                    self.outdate_all_layouts();
-                }
-            }
+            Observation::MemberDead { cluster, is_dead } => self.member_dead(&cluster, is_dead),
         }
         self.update_layouts();
     }
@@ -381,29 +357,65 @@ impl Controller {
     fn kinds_discovered(&mut self, discovered: BTreeSet<Kind>) {
         let mut old = self.kinds.take().unwrap_or_default();
         self.awaited.retain(|kind| discovered.contains(kind));
-        let is_awaited = |kind: &&Kind| kind.is_stateful(&self.configuration_kinds) || kind.is_autoscaler();
-        self.awaited.extend(discovered.iter().filter(is_awaited).filter(|kind| !old.contains_key(kind)));
-        self.kinds = Some(discovered.into_iter().map(|kind| (kind, old.remove(&kind).unwrap_or(false))).collect());
+        let mut kinds = BTreeMap::new();
+        for kind in discovered {
+            let was_listed = old.remove(&kind);
+            if was_listed.is_none() && (kind.is_stateful(&self.configuration_kinds) || kind.is_autoscaler()) {
+                self.awaited.insert(kind);
+            }
+            kinds.insert(kind, was_listed.unwrap_or(false));
+        }
+        self.kinds = Some(kinds);
+
+        // The federation API no longer has the kinds that remain in `old`.
         let withdrawn: Vec<ObjectRef> = old.keys().flat_map(|kind| keys_of(&self.federated, *kind)).cloned().collect();
-        withdrawn.iter().for_each(|key| self.remove_federated(key));
+        for key in &withdrawn {
+            self.remove_federated(key);
+        }
+    }
+
+    fn cluster_kinds_listed(&mut self, names: Vec<String>) {
+        if names == self.cluster_kinds {
+            return;
+        }
+        self.cluster_kinds = names;
+        let copied = self.federated.values().filter(|object| !self.is_local(object));
+        let copied_kinds: Vec<Kind> = copied.map(|object| object.key.kind).collect();
+        self.watched.extend(copied_kinds);
+        self.push_all();
+    }
+
+    fn configuration_kinds_listed(&mut self, patterns: Vec<String>) {
+        if patterns == self.configuration_kinds {
+            return;
+        }
+        self.configuration_kinds = patterns;
+        for object in self.federated.values_mut() {
+            object.is_stateful = object.key.kind.is_stateful(&self.configuration_kinds);
+        }
+        self.outdate_all_layouts();
+        self.push_all();
+    }
+
+    fn restore_confirmed(&mut self, revision: Revision) {
+        self.guard.confirm(revision);
+        // The confirmation changes all stamps, including those of the deletions that are under way.
+        let deleted = self.deleting.iter().filter_map(|key| self.federated.get(key));
+        self.needed_record = deleted.map(|object| self.guard.stamp(object.revision)).max().unwrap_or_default();
+        self.push_all();
     }
 
     fn records_listed(&mut self, records: &[Value]) {
         self.guard.set_own_record(records.iter().find_map(read_record).unwrap_or_default());
-        let record = self.record_key.clone();
-        self.push_everywhere(&record, Priority::Resync);
+        self.push_record(Priority::Resync);
+
         let tombstones = records.iter().filter_map(read_tombstone);
-        self.tombstones = tombstones.map(|one| (tombstone_name(&one.cluster, &one.uid), one)).collect();
+        self.tombstones =
+            tombstones.map(|tombstone| (tombstone_name(&tombstone.cluster, &tombstone.uid), tombstone)).collect();
         self.has_tombstones = true;
         self.watched.extend(self.tombstones.values().map(|tombstone| tombstone.key.kind));
         self.push_all_tombstones();
         self.push_tombstone_objects();
-    }
-
-    /// Queues the objects whose deletion a cluster has missed.
-    fn push_tombstone_objects(&mut self) {
-        let keys: Vec<ObjectRef> = self.tombstones.values().map(|one| one.key.clone()).collect();
-        keys.iter().for_each(|key| self.push_everywhere(key, Priority::Resync));
     }
 
     fn federated_listed(&mut self, kind: Kind, revision: Revision, objects: Vec<FederatedObject>) {
@@ -413,10 +425,13 @@ impl Controller {
             *is_listed = true;
         }
         self.push_tombstone_objects();
+
         let listed: BTreeSet<&ObjectRef> = objects.iter().map(|object| &object.key).collect();
         let missing: Vec<ObjectRef> =
             keys_of(&self.federated, kind).filter(|key| !listed.contains(key)).cloned().collect();
-        missing.iter().for_each(|key| self.remove_federated(key));
+        for key in &missing {
+            self.remove_federated(key);
+        }
         for object in objects {
             self.store_federated(object, Priority::Resync);
         }
@@ -435,17 +450,23 @@ impl Controller {
         }
     }
 
+    /// Stores a federated object. If a user has changed it, it is queued for all API servers with this `priority`.
     fn store_federated(&mut self, mut object: FederatedObject, priority: Priority) {
         let key = object.key.clone();
         object.is_stateful = key.kind.is_stateful(&self.configuration_kinds);
-        let known_data = || self.federated.get(&key).filter(|known| known.uid == object.uid)?.data.clone();
-        object.data = object.data.take().or_else(known_data);
+        // A client that replaces all annotations removes the location of the data, but the controller still knows it.
+        if object.data.is_none()
+            && let Some(known) = self.federated.get(&key)
+            && known.uid == object.uid
+        {
+            object.data = known.data.clone();
+        }
+
         self.push_blocked(&key.namespace);
         let stamp = self.guard.stamp(object.revision);
         if object.is_deleted && object.has_finalizer() && stamp > self.needed_record {
             self.needed_record = stamp;
-            let record = self.record_key.clone();
-            self.push_everywhere(&record, Priority::User);
+            self.push_record(Priority::User);
         }
         if object.is_deleted {
             self.deleting.insert(key.clone());
@@ -456,38 +477,57 @@ impl Controller {
             self.watched.insert(key.kind);
         }
         self.sent_statuses.remove(&key);
+
         let previous = self.federated.insert(key.clone(), object);
-        if let Some(previous) = previous.as_ref().filter(|_| key.kind == Kind::Namespace) {
-            self.report_layout(previous);
-            if self.adopts(previous) != self.adopts(&self.federated[&key]) {
-                // Objects that have reported `AlreadyExists` need not wait for their next attempt.
-                let progress = self.clusters.values_mut().flat_map(|cluster| &mut cluster.progress);
-                progress.filter(|(one, _)| one.namespace == key.name).for_each(|(_, progress)| progress.reset());
-            }
+        if key.kind == Kind::Namespace
+            && let Some(previous) = &previous
+        {
+            self.namespace_changed(previous);
         }
-        let is_new = previous.as_ref().is_none_or(|previous| previous.uid != self.federated[&key].uid);
-        let is_changed = previous.as_ref().is_none_or(|previous| !previous.has_same_intent(&self.federated[&key]));
-        if is_new || previous.is_some_and(|previous| !previous.has_same_content(&self.federated[&key])) {
+        let current = &self.federated[&key];
+        let is_new = previous.as_ref().is_none_or(|previous| previous.uid != current.uid);
+        let has_new_content = previous.as_ref().is_none_or(|previous| !previous.has_same_content(current));
+        let has_new_intent = previous.as_ref().is_none_or(|previous| !previous.has_same_intent(current));
+        if is_new || has_new_content {
             self.outdate_layout(&key);
             if key.kind.has_replicas() {
                 self.push_dependents(|dependency| *dependency == key, Kind::is_autoscaler);
             }
         }
-        if is_changed {
-            for cluster in self.clusters.values_mut() {
-                if let Some(progress) = cluster.progress.get_mut(&key) {
-                    progress.reset();
-                    progress.may_exist &= !is_new;
+        if !has_new_intent {
+            // Only the status or generated metadata have changed, which the members do not get.
+            self.queue.push(&key, Priority::Resync);
+            return;
+        }
+
+        // The change may correct the cause of earlier failures, so their delays end.
+        for cluster in self.clusters.values_mut() {
+            if let Some(progress) = cluster.progress.get_mut(&key) {
+                progress.reset();
+                if is_new {
+                    progress.may_exist = false;
                 }
             }
-            self.failures.remove(&key);
-            if let Err(error) = &self.federated[&key].placement {
-                let message = error.to_string();
-                self.report(&key, "InvalidAnnotation", message);
+        }
+        self.failures.remove(&key);
+        if let Err(error) = &self.federated[&key].placement {
+            let message = error.to_string();
+            self.report(&key, "InvalidAnnotation", message);
+        }
+        self.push_everywhere(&key, priority);
+    }
+
+    /// Reacts to the differences between a stored Namespace and its `previous` version.
+    fn namespace_changed(&mut self, previous: &FederatedObject) {
+        self.report_layout(previous);
+        if self.adopts(previous) == self.adopts(&self.federated[&previous.key]) {
+            return;
+        }
+        // Objects that have reported `AlreadyExists` need not wait for their next attempt.
+        for (key, progress) in self.clusters.values_mut().flat_map(|cluster| &mut cluster.progress) {
+            if key.namespace == previous.key.name {
+                progress.reset();
             }
-            self.push_everywhere(&key, priority);
-        } else {
-            self.queue.push(&key, Priority::Resync);
         }
     }
 
@@ -504,18 +544,46 @@ impl Controller {
         }
         self.push_everywhere(key, Priority::Resync);
         self.push_tombstones(&object.uid);
-        let names: Vec<ClusterName> = self.clusters.keys().cloned().collect();
-        names.iter().for_each(|name| self.push_namespace(name, &key.namespace));
+        for cluster in self.clusters.values_mut() {
+            cluster.push_namespace(&key.namespace);
+        }
+    }
+
+    fn member_reachable(&mut self, now: Timestamp, name: &ClusterName, is_reachable: bool) {
+        let Some(cluster) = self.clusters.get_mut(name) else { return };
+        if cluster.is_reachable == is_reachable {
+            return;
+        }
+        cluster.set_reachable(now, is_reachable);
+        self.cluster_changed(name);
+        self.outdate_all_layouts();
+        self.push_workloads_at(now + SETTLING_TIME);
+    }
+
+    fn member_dead(&mut self, name: &ClusterName, is_dead: bool) {
+        let Some(cluster) = self.clusters.get_mut(name) else { return };
+        if cluster.is_dead == is_dead {
+            return;
+        }
+        cluster.is_dead = is_dead;
+        self.cluster_changed(name);
+        self.outdate_all_layouts();
     }
 
     fn member_refused(&mut self, now: Timestamp, name: &ClusterName, kind: Kind, refusal: Refusal) {
         let Some(cluster) = self.clusters.get_mut(name) else { return };
         let was_outdated = cluster.outdated.remove(&kind);
+        if cluster.refused.get(&kind) == Some(&refusal) && !was_outdated {
+            return;
+        }
         match refusal {
-            _ if cluster.refused.get(&kind) == Some(&refusal) && !was_outdated => return,
             // The objects still exist, and the requests for them report the missing permission.
-            Refusal::Forbidden if cluster.listed.contains(&kind) && !was_outdated => return,
-            Refusal::Forbidden if cluster.listed.contains(&kind) => return self.push_kind(name, kind),
+            Refusal::Forbidden if cluster.listed.contains(&kind) => {
+                if was_outdated {
+                    self.push_kind(name, kind);
+                }
+                return;
+            }
             Refusal::Forbidden => {}
             Refusal::UnknownKind => self.member_listed(now, name, kind, Vec::new()),
         }
@@ -532,6 +600,7 @@ impl Controller {
         cluster.listed.insert(kind);
         cluster.refused.remove(&kind);
         cluster.outdated.remove(&kind);
+
         for (key, uid) in missing {
             self.member_removed(name, &key, &uid);
         }
@@ -544,60 +613,61 @@ impl Controller {
             }
             self.member_stored(now, name, object);
         }
-        // ConfigMaps contain the record, without which no kind is processed.
-        // Deleted Namespaces wait for the lists of all kinds.
-        match kind {
-            Kind::ConfigMap => self.cluster_changed(name),
-            _ => [kind, Kind::Namespace].into_iter().for_each(|kind| self.push_kind(name, kind)),
+
+        if kind == Kind::ConfigMap {
+            // ConfigMaps contain the record, without which no kind is processed.
+            self.cluster_changed(name);
+        } else {
+            self.push_kind(name, kind);
+            // Deleted Namespaces wait for the lists of all kinds.
+            self.push_kind(name, Kind::Namespace);
         }
     }
 
     fn member_stored(&mut self, now: Timestamp, name: &ClusterName, object: MemberObject) {
-        let record = self.record_key.clone();
         let Some(cluster) = self.clusters.get_mut(name) else { return };
         let key = object.key.clone();
         let previous = cluster.objects.get(&key);
         if previous.is_some_and(|known| known.revision >= object.revision) {
             return;
         }
-        // Other objects can contain any `data.revision`.
-        let revision = if key == record || object.mark.is_some() { recorded_revision(&object) } else { 0 };
-        if key == record {
-            let before = std::mem::replace(&mut cluster.recorded, revision);
-            self.guard.member_record(revision);
-            let guard = &self.guard;
-            let is_recorded = |object: &FederatedObject| {
-                let stamp = guard.stamp(object.revision);
-                before < stamp && stamp <= revision
-            };
-            let deleted = self.deleting.iter().filter(|key| self.federated.get(key).is_some_and(is_recorded));
-            deleted.for_each(|key| self.queue.push(key, Priority::Resync));
+        let is_unchanged = previous.is_some_and(|known| {
+            known.status == object.status && known.replicas == object.replicas && known.mark == object.mark
+        });
+        let has_stopped = previous.is_some_and(MemberObject::has_ready_pod) && !object.has_ready_pod();
+
+        // Only the record and the marks of copies contain stamps. Other objects can have any `data.revision`.
+        let is_record = key == self.record_key;
+        let stamp = if is_record || object.mark.is_some() { recorded_revision(&object) } else { 0 };
+        if is_record {
+            let before = std::mem::replace(&mut cluster.recorded, stamp);
+            self.guard.member_record(stamp);
+            // The deletions that the record has just begun to cover may now complete.
+            for deleted in self.deleting.iter().filter_map(|key| self.federated.get(key)) {
+                let deletion = self.guard.stamp(deleted.revision);
+                if before < deletion && deletion <= stamp {
+                    self.queue.push(&deleted.key, Priority::Resync);
+                }
+            }
         }
-        self.guard.recorded(revision);
+        self.guard.recorded(stamp);
+
         let mut becomes_unready = false;
         if key.kind.is_divisible() {
-            let is_unready = object.status.ready_replicas < object.replicas.unwrap_or_default();
-            let Progress { pods, ready_since, .. } = cluster.progress.entry(key.clone()).or_default();
-            let is_ready = object.has_ready_pod();
-            if is_ready && ready_since.is_none() {
+            let progress = cluster.progress.entry(key.clone()).or_default();
+            if !object.has_ready_pod() {
+                progress.ready_since = None;
+            } else if progress.ready_since.is_none() {
+                progress.ready_since = Some(now);
+                // The Namespace records the workload's width if the replicas stay ready.
                 self.queue.wake(now);
                 self.queue.push_at(&ObjectRef::namespace(&key.namespace), now + SETTLED_AFTER);
             }
-            *ready_since = is_ready.then(|| ready_since.unwrap_or(now));
-            if is_unready {
-                pods.unready_since = pods.unready_since.or(Some(now));
-                becomes_unready = pods.unready_since == Some(now);
-            } else if pods.limit.is_none_or(|(_, end)| end <= now) {
-                *pods = PodCapacity::default();
-            } else {
-                pods.unready_since = None;
-            }
+            let is_unready = object.status.ready_replicas < object.replicas.unwrap_or_default();
+            progress.pods.update(now, is_unready);
+            becomes_unready = progress.pods.unready_since == Some(now);
         }
-        let is_same = |known: &MemberObject| {
-            known.status == object.status && known.replicas == object.replicas && known.mark == object.mark
-        };
-        let concerns_others = key.kind.is_workload() && !previous.is_some_and(is_same);
-        let has_stopped = previous.is_some_and(MemberObject::has_ready_pod) && !object.has_ready_pod();
+
         cluster.objects.insert(key.clone(), object);
         cluster.queue.push(&key, Priority::Resync);
         self.queue.push(&key, Priority::Resync);
@@ -605,7 +675,7 @@ impl Controller {
         if has_stopped {
             self.push_workloads_in(name, &key.namespace);
         }
-        if concerns_others {
+        if key.kind.is_workload() && !is_unchanged {
             // Replicas that became ready here may allow a decrease or a new template in another cluster.
             self.push_everywhere(&key, Priority::Resync);
         }
@@ -621,12 +691,14 @@ impl Controller {
     fn member_removed(&mut self, name: &ClusterName, key: &ObjectRef, uid: &str) {
         let Some(cluster) = self.clusters.get_mut(name) else { return };
         let Some(object) = cluster.objects.get(key).filter(|object| *object.uid == *uid) else { return };
-        // The controller deletes objects only if their federated object was deleted.
-        let is_wanted = self.federated.get(key).is_some_and(|f| !f.is_deleted && is_copy(object, f));
+        // The controller deletes a copy only after its federated object, so somebody in the member has deleted this one.
+        let is_wanted =
+            self.federated.get(key).is_some_and(|federated| !federated.is_deleted && is_copy(object, federated));
         if is_wanted {
             let progress = cluster.progress.entry(key.clone()).or_default();
             progress.deletions += 1;
-            (progress.ready_since, progress.presence) = (None, None);
+            progress.ready_since = None;
+            progress.presence = None;
         }
         if !self.federated.contains_key(key) {
             cluster.progress.remove(key);
@@ -637,8 +709,9 @@ impl Controller {
         let source = object.mark.as_ref().map(|mark| mark.source_uid.clone());
         cluster.objects.remove(key);
         if *key == self.record_key {
-            self.clusters.get_mut(name).expect("found above").recorded = 0;
+            cluster.recorded = 0;
         }
+
         self.push_everywhere(key, Priority::Resync);
         if let Some(source) = source {
             self.push_tombstones(&source);
@@ -646,36 +719,33 @@ impl Controller {
         if key.kind.has_replicas() {
             self.push_workloads_in(name, &key.namespace);
         }
-        self.push_namespace(name, &key.namespace);
-    }
-
-    /// Queues a member's Namespace for reconciliation after an object in it is gone, which may unblock its deletion.
-    fn push_namespace(&mut self, cluster: &ClusterName, namespace: &str) {
-        let key = ObjectRef::namespace(namespace);
-        if let Some(cluster) = self.clusters.get_mut(cluster).filter(|cluster| cluster.objects.contains_key(&key)) {
-            cluster.queue.push(&key, Priority::Resync);
-        }
+        self.clusters.get_mut(name).expect("found above").push_namespace(&key.namespace);
     }
 
     /// Queues all objects for reconciliation in the member cluster `name`, after its availability has changed.
     fn cluster_changed(&mut self, name: &ClusterName) {
-        self.watched.clone().into_iter().for_each(|kind| self.push_kind(name, kind));
+        for kind in self.watched.clone() {
+            self.push_kind(name, kind);
+        }
     }
 
     /// Queues all objects of one kind for reconciliation in the member cluster `name`.
     fn push_kind(&mut self, name: &ClusterName, kind: Kind) {
-        let record = self.record_key.clone();
         let Some(cluster) = self.clusters.get_mut(name) else { return };
-        cluster.queue.push(&record, Priority::Resync);
+        cluster.queue.push(&self.record_key, Priority::Resync);
         for key in keys_of(&self.federated, kind).chain(keys_of(&cluster.objects, kind)) {
             cluster.queue.push(key, Priority::Resync);
         }
-        self.deleting.iter().filter(|key| key.kind == kind).for_each(|key| self.queue.push(key, Priority::Resync));
+        for key in self.deleting.iter().filter(|key| key.kind == kind) {
+            self.queue.push(key, Priority::Resync);
+        }
         if kind.is_workload() || kind.has_copied_status() || kind.is_custom() || kind == Kind::Namespace {
             // The status and the search for data depend on the cluster's state, and replicas may move to other clusters.
             for key in keys_of(&self.federated, kind) {
                 self.queue.push(key, Priority::Resync);
-                self.clusters.values_mut().for_each(|cluster| cluster.queue.push(key, Priority::Resync));
+                for cluster in self.clusters.values_mut() {
+                    cluster.queue.push(key, Priority::Resync);
+                }
             }
         }
         self.push_all_tombstones();
@@ -684,24 +754,51 @@ impl Controller {
     /// Schedules all workloads (objects with replicas) for reconciliation in every member cluster at the time `at`.
     fn push_workloads_at(&mut self, at: Timestamp) {
         for key in self.federated.keys().filter(|key| key.kind.has_replicas()) {
-            self.clusters.values_mut().for_each(|cluster| cluster.queue.push_at(key, at));
+            for cluster in self.clusters.values_mut() {
+                cluster.queue.push_at(key, at);
+            }
         }
     }
 
-    fn push_everywhere(&mut self, key: &ObjectRef, priority: Priority) {
-        self.queue.push(key, priority);
-        self.clusters.values_mut().for_each(|cluster| cluster.queue.push(key, priority));
+    /// Schedules the object `key` for reconciliation in every member cluster at the time `at`.
+    fn push_in_members_at(&mut self, key: &ObjectRef, at: Timestamp) {
+        for cluster in self.clusters.values_mut() {
+            cluster.queue.push_at(key, at);
+        }
     }
 
+    /// Queues the object `key` for the federation API and for all members.
+    fn push_everywhere(&mut self, key: &ObjectRef, priority: Priority) {
+        self.queue.push(key, priority);
+        for cluster in self.clusters.values_mut() {
+            cluster.queue.push(key, priority);
+        }
+    }
+
+    /// Queues all objects for the federation API and for all members.
     fn push_all(&mut self) {
         let names: Vec<ClusterName> = self.clusters.keys().cloned().collect();
-        names.iter().for_each(|name| self.cluster_changed(name));
-        self.federated
-            .keys()
-            .cloned()
-            .collect::<Vec<_>>()
-            .iter()
-            .for_each(|key| self.push_everywhere(key, Priority::Resync));
+        for name in &names {
+            self.cluster_changed(name);
+        }
+        let keys: Vec<ObjectRef> = self.federated.keys().cloned().collect();
+        for key in &keys {
+            self.push_everywhere(key, Priority::Resync);
+        }
+    }
+
+    /// Queues the record of the latest deletion for the federation API and for all members.
+    fn push_record(&mut self, priority: Priority) {
+        let key = self.record_key.clone();
+        self.push_everywhere(&key, priority);
+    }
+
+    /// Queues the objects whose deletion a cluster has missed.
+    fn push_tombstone_objects(&mut self) {
+        let keys: Vec<ObjectRef> = self.tombstones.values().map(|tombstone| tombstone.key.clone()).collect();
+        for key in &keys {
+            self.push_everywhere(key, Priority::Resync);
+        }
     }
 
     /// Queues the tombstones (records of deletions that clusters have missed) of the federated object with this UID.
@@ -729,23 +826,28 @@ impl Controller {
                 continue;
             }
             if let Some(request) = self.federation_step(now, &key) {
-                if let FederationRequest::SetStatus { status, .. } = &request
-                    && self.sent_statuses.insert(key.clone(), status.clone()).as_ref() == Some(status)
-                {
-                    continue;
+                if let FederationRequest::SetStatus { status, .. } = &request {
+                    if self.sent_statuses.get(&key) == Some(status) {
+                        continue;
+                    }
+                    self.sent_statuses.insert(key.clone(), status.clone());
                 }
                 self.queue.start(&key);
                 return Some((key, ApiCall::Federation(request)));
             }
-            let next = match self.deleting.contains(&key) {
-                true => self.end_of_deletion_delay(now, &key),
-                false if key.kind.is_workload() => self.end_of_unknown_status(now, &key),
-                false => None,
+
+            // The object needs no request now, but may need one when a delay ends.
+            let next = if self.deleting.contains(&key) {
+                self.end_of_deletion_delay(now, &key)
+            } else if key.kind.is_workload() {
+                self.end_of_unknown_status(now, &key)
+            } else {
+                None
             };
             if let Some(at) = next {
                 self.queue.push_at(&key, at);
                 // A Namespace that waits for a kind that cannot be listed is released at this time.
-                self.clusters.values_mut().for_each(|cluster| cluster.queue.push_at(&key, at));
+                self.push_in_members_at(&key, at);
             }
         }
         None
@@ -754,50 +856,55 @@ impl Controller {
     fn next_member_request(&mut self, now: Timestamp, name: &ClusterName) -> Option<(ObjectRef, ApiCall)> {
         for _ in 0..MAX_STEPS {
             let key = self.clusters.get_mut(name)?.queue.pop(now)?;
-            let request = self.process(now, name, &key);
-            if let Some(request) = request {
-                let (applying, replicas) = match &request {
-                    MemberRequest::Create { object }
-                    | MemberRequest::Update { object }
-                    | MemberRequest::Adopt { object } => {
-                        let replicas = object["spec"]["replicas"].as_u64().filter(|_| key.kind.has_replicas());
-                        (self.current_variant(now, name, &key), replicas.and_then(|replicas| replicas.try_into().ok()))
-                    }
-                    MemberRequest::Scale { replicas, .. } => (None, Some(*replicas)),
-                    MemberRequest::Delete { .. }
-                    | MemberRequest::Release { .. }
-                    | MemberRequest::CountUnschedulable { .. }
-                    | MemberRequest::FindData { .. }
-                    | MemberRequest::FindForeignObjects => (None, None),
-                };
-                let cluster = self.clusters.get_mut(name)?;
-                cluster.queue.start(&key);
-                let progress = cluster.progress.entry(key.clone()).or_default();
-                progress.may_exist |= matches!(request, MemberRequest::Create { .. });
-                (progress.applying, progress.requested_replicas) = (applying, replicas);
+            if let Some(request) = self.process(now, name, &key) {
+                self.start_member_request(now, name, &key, &request);
                 return Some((key, ApiCall::Member(request)));
             }
         }
         None
     }
 
+    /// Notes that `request` is under way, with the template and the replicas that it writes.
+    fn start_member_request(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef, request: &MemberRequest) {
+        let (applying, replicas) = match request {
+            MemberRequest::Create { object } | MemberRequest::Update { object } | MemberRequest::Adopt { object } => {
+                let replicas = object["spec"]["replicas"].as_u64().filter(|_| key.kind.has_replicas());
+                (self.current_variant(now, name, key), replicas.and_then(|replicas| replicas.try_into().ok()))
+            }
+            MemberRequest::Scale { replicas, .. } => (None, Some(*replicas)),
+            MemberRequest::Delete { .. }
+            | MemberRequest::Release { .. }
+            | MemberRequest::CountUnschedulable { .. }
+            | MemberRequest::FindData { .. }
+            | MemberRequest::FindForeignObjects => (None, None),
+        };
+        let cluster = self.clusters.get_mut(name).expect("the caller has looked it up");
+        cluster.queue.start(key);
+        let progress = cluster.progress.entry(key.clone()).or_default();
+        progress.may_exist |= matches!(request, MemberRequest::Create { .. });
+        progress.applying = applying;
+        progress.requested_replicas = replicas;
+    }
+
     /// Returns the variant, without replicas, that the object `key` needs in the member `name`.
     fn current_variant(&self, now: Timestamp, name: &str, key: &ObjectRef) -> Option<Variant> {
         let federated = self.federated.get(key)?;
         let progress = self.clusters.get(name)?.progress.get(key);
-        Some(self.variant(
-            &MemberCopy { now, name, progress, federated, assignment: &self.assignment(federated).ok()? },
-            None,
-        ))
+        let assignment = &self.assignment(federated).ok()?;
+        Some(self.variant(&MemberCopy { now, name, progress, federated, assignment }, None))
     }
 
     /// Reconciles the object `key` in the member cluster `name`: updates its sync state, and returns the request to send.
     fn process(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef) -> Option<MemberRequest> {
         let operator_problem = self.check_operator(now, name, key);
-        let step = self.member_step(now, name, &self.clusters[name], key);
-        let step = operator_problem.filter(|_| step == Step::Settled).unwrap_or(step);
+        let step = match self.member_step(now, name, &self.clusters[name], key) {
+            // A missing operator is reported only if nothing else is left to do.
+            Step::Settled => operator_problem.unwrap_or(Step::Settled),
+            step => step,
+        };
         let step = self.delay_creation(now, name, key, step);
         self.await_change(now, name, key, &step);
+
         let cluster = &self.clusters[name];
         let failure = cluster.progress.get(key).and_then(|progress| progress.failure.as_ref());
         let (state, request) = match step {
@@ -819,7 +926,11 @@ impl Controller {
             Step::Send {
                 request: MemberRequest::Create { .. } | MemberRequest::Update { .. } | MemberRequest::Adopt { .. },
                 ..
-            } if self.federated.get(key).is_some_and(|f| !f.is_deleted && !f.has_finalizer()) => {
+            } if self
+                .federated
+                .get(key)
+                .is_some_and(|federated| !federated.is_deleted && !federated.has_finalizer()) =>
+            {
                 (PropagationState::Pending, None)
             }
             Step::Send { request, reverts, reason_to_keep } => match failure {
@@ -831,7 +942,10 @@ impl Controller {
                 }
                 failure => {
                     let state = failure.map_or(PropagationState::Pending, failure_state);
-                    if let Some(reason) = reason_to_keep.filter(|_| failure.is_none()) {
+                    // Only the first attempt causes the Event.
+                    if failure.is_none()
+                        && let Some(reason) = reason_to_keep
+                    {
                         self.report_kept_namespace(name, key, &reason);
                     }
                     if !reverts.is_empty() {
@@ -847,6 +961,7 @@ impl Controller {
                 }
             },
         };
+
         // A repeated search does not end the report of lost data.
         if !matches!(request, Some(MemberRequest::FindData { .. })) {
             self.set_state(name, key, state);
@@ -862,19 +977,22 @@ impl Controller {
         if matches!(step, Step::Blocked(_)) || key.kind == Kind::StatefulSet && cluster.objects.contains_key(key) {
             cluster.blocked.entry(key.namespace.clone()).or_default().insert(key.clone());
         }
+        // Once the location of the data is recorded, the result of a search is valid for only one step.
         if self.federated.get(key).is_some_and(|federated| federated.data.is_some()) {
             cluster.progress.entry(key.clone()).or_default().presence = None;
         }
         if matches!(step, Step::Problem { reason: DATA_LOST, .. }) {
             // The same time for all calls within a minute results in one search.
-            cluster
-                .queue
-                .push_at(key, Timestamp::from_second((now.as_second() / 60 + 1) * 60).unwrap_or(Timestamp::MAX));
+            let next_minute = Timestamp::from_second((now.as_second() / 60 + 1) * 60).unwrap_or(Timestamp::MAX);
+            cluster.queue.push_at(key, next_minute);
         }
     }
 
     /// Replaces the creation of a copy by a wait, during the first [`CREATION_DELAY`] in which it may still be needless.
     fn delay_creation(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef, step: Step) -> Step {
+        if matches!(step, Step::Problem { reason: DATA_LOST, .. }) {
+            return step;
+        }
         let is_creation = matches!(step, Step::Send { request: MemberRequest::Create { .. }, .. });
         let is_tentative = is_creation && self.is_tentative(name, key);
         let Some(cluster) = self.clusters.get_mut(name) else { return step };
@@ -883,14 +1001,15 @@ impl Controller {
         let is_search = matches!(step, Step::Send { request: MemberRequest::FindData { .. }, .. });
         let was_deleted =
             (is_creation || is_search) && cluster.progress.get(key).is_some_and(|progress| progress.deletions > 0);
-        if matches!(step, Step::Problem { reason: DATA_LOST, .. }) {
-            return step;
-        }
         if !is_tentative && !was_deleted {
-            cluster.progress.get_mut(key).into_iter().for_each(|progress| progress.missing_since = None);
+            if let Some(progress) = cluster.progress.get_mut(key) {
+                progress.missing_since = None;
+            }
             return step;
         }
-        let due = *cluster.progress.entry(key.clone()).or_default().missing_since.get_or_insert(now) + CREATION_DELAY;
+
+        let progress = cluster.progress.entry(key.clone()).or_default();
+        let due = *progress.missing_since.get_or_insert(now) + CREATION_DELAY;
         if due <= now {
             return step;
         }
@@ -899,9 +1018,10 @@ impl Controller {
     }
 
     /// Queues the object `key` in the member `name` for the times at which its next step can change without an event.
-    fn schedule_again(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef) -> Option<()> {
-        if key.kind == Kind::Namespace {
-            let cluster = self.clusters.get_mut(name)?;
+    fn schedule_again(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef) {
+        if key.kind == Kind::Namespace
+            && let Some(cluster) = self.clusters.get_mut(name)
+        {
             let delay = self.settings.dead_after;
             if let Some(progress) = cluster.progress.get_mut(key) {
                 progress.content = None;
@@ -915,11 +1035,12 @@ impl Controller {
         if key.kind.has_replicas() {
             // A decrease may have to wait until the status of a returned cluster can be trusted.
             let returned = self.clusters.values().filter_map(|cluster| cluster.returned_at);
-            if let Some(at) = returned.map(|at| at + SETTLING_TIME).filter(|at| *at > now).min() {
-                self.clusters.get_mut(name)?.queue.push_at(key, at);
+            if let Some(at) = returned.map(|at| at + SETTLING_TIME).filter(|at| *at > now).min()
+                && let Some(cluster) = self.clusters.get_mut(name)
+            {
+                cluster.queue.push_at(key, at);
             }
         }
-        Some(())
     }
 
     /// Records the sync state of the object `key` in the member `name`, and emits a warning Event if it is a new problem.
@@ -927,8 +1048,8 @@ impl Controller {
         if !self.federated.contains_key(key) {
             return;
         }
-        let progress = self.clusters.get_mut(name).expect("the caller has looked it up").progress.entry(key.clone());
-        let progress = progress.or_default();
+        let cluster = self.clusters.get_mut(name).expect("the caller has looked it up");
+        let progress = cluster.progress.entry(key.clone()).or_default();
         if state == PropagationState::Synced {
             progress.failure = None;
         }
@@ -936,12 +1057,13 @@ impl Controller {
             return;
         }
         let previous = progress.state.replace(state.clone());
+
+        // Pods may wait for this object, such as a ConfigMap, and then show its problem.
         if key.kind.pod_template_path().is_none() {
             self.push_blocked(&key.namespace);
         }
         if let PropagationState::Problem { reason, message } = &state
-            // The second message about lost data contains the confirmation.
-            && !matches!(&previous, Some(PropagationState::Problem { reason: known, .. }) if known == reason && known != DATA_LOST)
+            && !is_repeated_problem(previous.as_ref(), reason)
         {
             self.report(key, reason, format!("{name}: {message}"));
             // A cluster that refuses a new template gives up its part of the rollout's budget.
@@ -966,12 +1088,12 @@ impl Controller {
     /// Emits an Event if the condition that explains the layout of a Namespace has changed since the version `previous`.
     fn report_layout(&mut self, previous: &FederatedObject) {
         let FederatedObject { key, uid, status, .. } = &self.federated[&previous.key];
-        let Some(condition) = placed_condition(status).filter(|new| placed_condition(&previous.status) != Some(new))
-        else {
+        let Some(condition) = placed_condition(status) else { return };
+        if placed_condition(&previous.status) == Some(condition) {
             return;
-        };
-        let [reason, message] =
-            ["reason", "message"].map(|field| condition[field].as_str().unwrap_or_default().to_owned());
+        }
+        let reason = condition["reason"].as_str().unwrap_or_default().to_owned();
+        let message = condition["message"].as_str().unwrap_or_default().to_owned();
         let is_warning = condition["status"] != "True";
         self.emit(UserEvent { key: key.clone(), uid: uid.clone(), is_warning, reason, message });
     }
@@ -988,8 +1110,10 @@ impl Controller {
 
     /// Returns a request to count a workload's unschedulable pods in a member, if pods were unready for `UNREADY_TIME`.
     fn count_request(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef) -> Option<MemberRequest> {
-        let federated = key.kind.is_divisible().then(|| self.federated.get(key))?;
-        let selector = federated?.pod_selector.clone()?;
+        if !key.kind.is_divisible() {
+            return None;
+        }
+        let selector = self.federated.get(key)?.pod_selector.clone()?;
         let cluster = self.clusters.get_mut(name).filter(|cluster| cluster.is_available(key.kind))?;
         let pods = &mut cluster.progress.get_mut(key)?.pods;
         let due = pods.next_count.unwrap_or_default().max(pods.unready_since? + UNREADY_TIME);
@@ -1008,24 +1132,31 @@ impl Controller {
             Target::Federation => self.finish_federation(now, key, result),
             Target::Member(name) => {
                 self.finish_member(now, name, key, result);
-                if let Some(cluster) = self.clusters.get_mut(name) {
-                    cluster.removed.remove(key);
-                    cluster.queue.push(key, Priority::Resync);
-                    cluster.queue.finish(key);
-                }
-                if let Some(federated) = self.federated.get(key) {
-                    // A deletion, a search for data or the start of a StatefulSet may have waited for this result.
-                    self.queue.push(key, Priority::Resync);
-                    if federated.is_stateful {
-                        self.push_blocked(&key.namespace);
-                    }
-                }
-                if *key == self.record_key {
-                    self.deleting.iter().for_each(|key| self.queue.push(key, Priority::Resync));
-                }
+                self.push_after_member_request(name, key);
             }
         }
         self.update_layouts();
+    }
+
+    /// Ends the request for the object `key` in the member `name`, and queues everything that may have waited for it.
+    fn push_after_member_request(&mut self, name: &ClusterName, key: &ObjectRef) {
+        if let Some(cluster) = self.clusters.get_mut(name) {
+            cluster.removed.remove(key);
+            cluster.queue.push(key, Priority::Resync);
+            cluster.queue.finish(key);
+        }
+        if let Some(federated) = self.federated.get(key) {
+            // A deletion, a search for data or the start of a StatefulSet may have waited for this result.
+            self.queue.push(key, Priority::Resync);
+            if federated.is_stateful {
+                self.push_blocked(&key.namespace);
+            }
+        }
+        if *key == self.record_key {
+            for deleted in &self.deleting {
+                self.queue.push(deleted, Priority::Resync);
+            }
+        }
     }
 
     fn finish_federation(&mut self, now: Timestamp, key: &ObjectRef, result: Result<Response, Failure>) {
@@ -1036,20 +1167,21 @@ impl Controller {
                 self.failures.remove(key);
                 match response {
                     Response::Object(object) => self.store_response(key, &object),
-                    Response::Gone if is_record => drop(self.tombstones.remove(&*key.name)),
+                    Response::Gone if is_record => {
+                        self.tombstones.remove(&*key.name);
+                    }
                     Response::Gone => self.remove_federated(key),
                     Response::Unschedulable(_) | Response::ForeignObjects(_) | Response::Data(_) => {}
                 }
                 self.queue.push(key, Priority::User);
             }
-            // The watch reports the newer version soon.
             Err(failure) => {
                 let attempts = self.failures.get(key).map_or(0, |failure| failure.attempts) + 1;
                 let retry_at = now + backoff(FEDERATION_DELAYS, attempts);
                 let error = failure.to_string();
                 let problem = problem_of(failure);
                 let is_new = self.failures.get(key).is_none_or(|known| known.problem != problem);
-                if let Some((reason, message)) = problem.as_ref().filter(|_| is_new) {
+                if is_new && let Some((reason, message)) = &problem {
                     self.report(key, reason, format!("federation API: {message}"));
                 }
                 self.sent_statuses.remove(key);
@@ -1062,11 +1194,10 @@ impl Controller {
     /// Stores an object from a response of the federation API, so that the next step need not wait for the watch.
     fn store_response(&mut self, key: &ObjectRef, object: &Value) {
         let is_own = object["metadata"]["namespace"] == *self.settings.namespace;
-        if let Some(revision) = read_record(object).filter(|_| is_own) {
+        if is_own && let Some(revision) = read_record(object) {
             self.guard.set_own_record(revision);
-            let record = self.record_key.clone();
-            self.push_everywhere(&record, Priority::User);
-        } else if let Some(tombstone) = read_tombstone(object).filter(|_| is_own) {
+            self.push_record(Priority::User);
+        } else if is_own && let Some(tombstone) = read_tombstone(object) {
             self.tombstones.insert(tombstone_name(&tombstone.cluster, &tombstone.uid), tombstone);
         } else if let Some(federated) = read_federated(key.kind, object, &self.settings.own_namespaces()) {
             // The watch may have reported another object with this name in the meantime.
@@ -1087,15 +1218,21 @@ impl Controller {
         let Some(cluster) = self.clusters.get_mut(name) else { return };
         let progress = cluster.progress.entry(key.clone()).or_default();
         let requested_replicas = progress.requested_replicas.take();
-        progress.may_exist &= matches!(result, Err(Failure::Unreachable(_)));
         let applied = progress.applying.take();
+        // Only a request without an answer leaves open whether the copy was created.
+        if !matches!(result, Err(Failure::Unreachable(_))) {
+            progress.may_exist = false;
+        }
         progress.presence = None;
         let response = match result {
             Ok(response) => response,
             Err(failure) => return self.member_failed(now, name, key, failure),
         };
+
         // A search precedes each attempt to replace a lost copy, and must not reset the backoff of these attempts.
-        progress.failure.take_if(|_| !matches!(response, Response::Data(_)));
+        if !matches!(response, Response::Data(_)) {
+            progress.failure = None;
+        }
         progress.is_counted = false;
         match response {
             Response::Object(object) => {
@@ -1118,6 +1255,7 @@ impl Controller {
         }
     }
 
+    /// Processes a failed request to a member. It either changes the next request, or delays its repetition.
     fn member_failed(&mut self, now: Timestamp, name: &ClusterName, key: &ObjectRef, failure: Failure) {
         let is_adopting = self.federated.get(key).is_some_and(|federated| self.adopts(federated));
         let Some(cluster) = self.clusters.get_mut(name) else { return };
@@ -1164,9 +1302,10 @@ impl Controller {
     /// Notes the differences in `object`, which the member `name` has returned for the controller's own apply. They are
     /// the work of the member's admission control, such as an image from a mirror, and a further apply would change nothing.
     fn accept_admission(&mut self, name: &ClusterName, object: &MemberObject, sent: &Variant) {
-        let has_template =
-            |one: &&FederatedObject| object.mark.as_ref().is_some_and(|m| m.template_hash == one.template.hash);
-        let Some(federated) = self.federated.get(&object.key).filter(has_template) else { return };
+        let Some(federated) = self.federated.get(&object.key) else { return };
+        if !has_current_template(federated, object) {
+            return;
+        }
         let mut differences = federated.template.differences(object, sent);
         if sent.replicas.is_some() && sent.replicas != object.replicas {
             differences.push(replicas_difference(sent.replicas, object));
@@ -1204,11 +1343,18 @@ impl Controller {
         if unschedulable > 0 {
             progress.pods.limit = Some((replicas.saturating_sub(unschedulable), end));
             self.push_everywhere(key, Priority::Resync);
-            self.clusters.values_mut().for_each(|cluster| cluster.queue.push_at(key, end));
+            self.push_in_members_at(key, end);
         }
     }
 }
 
+/// Reports whether the state `previous` has already caused an Event for a problem with this `reason`.
+fn is_repeated_problem(previous: Option<&PropagationState>, reason: &str) -> bool {
+    // Lost data is reported again, because the second message tells users how to confirm an empty start.
+    reason != DATA_LOST && matches!(previous, Some(PropagationState::Problem { reason: known, .. }) if known == reason)
+}
+
+/// Returns the state that users see while a failed request waits for its repetition.
 fn failure_state(failure: &Failed) -> PropagationState {
     match &failure.problem {
         Some((reason, message)) => PropagationState::Problem { reason: reason.clone(), message: message.clone() },
@@ -1262,18 +1408,22 @@ impl Controller {
         (self.guard.own_record() < self.needed_record).then_some(FederationRequest::Store { object })
     }
 
+    /// Returns the next write for an object that is not being deleted: first its finalizer and annotations, then its status.
     fn status_step(&self, now: Timestamp, federated: &FederatedObject) -> Option<FederationRequest> {
         let key = &federated.key;
         let assignment = self.assignment(federated);
         let is_propagated = assignment.as_ref().is_ok_and(|assignment| !assignment.clusters.is_empty());
         let mut annotations = self.layout_annotations(now, federated);
-        annotations.extend(
-            self.new_data_record(federated).map(|record| (RECORDED_DATA_ANNOTATION, json!(record).to_string())),
-        );
-        if is_propagated && !federated.has_finalizer() || !annotations.is_empty() {
-            let others = federated.finalizers.iter().filter(|finalizer| *finalizer != FINALIZER).cloned();
-            return Some(set_metadata(federated, others.chain([FINALIZER.to_owned()]).collect(), annotations));
+        if let Some(record) = self.new_data_record(federated) {
+            annotations.push((RECORDED_DATA_ANNOTATION, json!(record).to_string()));
         }
+        if is_propagated && !federated.has_finalizer() || !annotations.is_empty() {
+            let mut finalizers = federated.finalizers.clone();
+            finalizers.retain(|finalizer| finalizer != FINALIZER);
+            finalizers.push(FINALIZER.to_owned());
+            return Some(set_metadata(federated, finalizers, annotations));
+        }
+
         let has_status = key.kind.has_conditions() || key.kind.has_copied_status();
         let is_ignored = !federated.has_finalizer() && self.is_local(federated);
         // The sums over the clusters would be too low.
@@ -1281,71 +1431,59 @@ impl Controller {
         if !has_status || is_ignored || is_incomplete || matches!(assignment, Err(Unassigned::NoLayout)) {
             return None;
         }
-        let layout = self.layouts.get(&key.name).filter(|_| key.kind == Kind::Namespace);
+        let layout = self.layout_of(key);
         let status = status_patch(federated, &self.cluster_reports(federated), layout, &self.settings.zone, now)?;
         Some(FederationRequest::SetStatus { precondition: federated_precondition(federated), status })
     }
 
     /// Returns the state of the object in each cluster that should have it, runs its pods, or has a problem with it.
     fn cluster_reports<'a>(&'a self, federated: &'a FederatedObject) -> Vec<CopyReport<'a>> {
-        let key = &federated.key;
         let assignment = self.assignment(federated).ok();
-        let is_member = |name: &str| self.clusters.contains_key(name);
-        let mut unknown: Vec<&str> =
-            federated.placement.iter().flat_map(|one| one.unknown_clusters(is_member)).collect();
-        let layout = self.layouts.get(&key.name).filter(|_| key.kind == Kind::Namespace);
-        let lost_home = layout.and_then(|layout| layout.order.first()).filter(|home| !is_member(home));
-        unknown.extend(lost_home.map(|home| &**home).filter(|home| !unknown.contains(home)));
-        let unknown = unknown.into_iter().map(|cluster| {
+        let mut reports: Vec<CopyReport> = self
+            .clusters
+            .iter()
+            .filter_map(|(name, cluster)| copy_report(name, cluster, federated, assignment.as_ref()))
+            .collect();
+        for cluster in self.unknown_clusters(federated) {
             let message = "an annotation names this cluster, but the federation does not have it".to_owned();
             let state = PropagationState::Problem { reason: "UnknownCluster".to_owned(), message };
-            CopyReport { cluster, state, object: None, is_reachable: false, planned: 0, min_replicas: None }
-        });
-        let min_replicas = assignment.as_ref().and_then(|assignment| {
-            assignment.min_replicas().or((assignment.on_cluster_loss == OnClusterLoss::Autoscaled).then_some(0))
-        });
-        let report = |(name, cluster): (&'a ClusterName, &'a MemberState)| {
-            let state = cluster.progress.get(key).and_then(|progress| progress.state.clone());
-            let state = state.unwrap_or(PropagationState::Pending);
-            let object = cluster.copy_of(federated);
-            let is_assigned = assignment.as_ref().map_or(object.is_some(), |assignment| assignment.contains(name));
-            let has_pods = object.is_some_and(|object| object.status.replicas > 0 || object.replicas > Some(0));
-            let has_problem = matches!(state, PropagationState::Problem { .. });
-            if !is_assigned && !has_pods && !has_problem {
-                return None;
-            }
-            let is_gone = cluster.is_dead && !matches!(key.kind, Kind::Namespace | Kind::Service);
-            let is_complete = is_assigned && assignment.as_ref().is_some_and(|assignment| assignment.is_complete);
-            // The status of a deselected copy says nothing about the object.
-            let counts = is_assigned || !key.kind.has_copied_status();
-            Some(CopyReport {
-                cluster: name,
-                state: if is_gone && !(has_problem && federated.is_stateful) {
-                    PropagationState::Unreachable
-                } else {
-                    state
-                },
-                object: object.filter(|_| !is_gone && counts),
-                is_reachable: cluster.is_reachable && !is_gone && counts,
-                planned: federated.replicas.filter(|_| is_complete && !is_gone).unwrap_or_default(),
-                min_replicas,
-            })
+            reports.push(CopyReport {
+                cluster,
+                state,
+                object: None,
+                is_reachable: false,
+                planned: 0,
+                min_replicas: None,
+            });
+        }
+        reports
+    }
+
+    /// Returns the clusters that are no members, although the annotations of `federated` name them.
+    fn unknown_clusters<'a>(&'a self, federated: &'a FederatedObject) -> Vec<&'a str> {
+        let mut unknown = match &federated.placement {
+            Ok(placement) => placement.unknown_clusters(|name| self.clusters.contains_key(name)),
+            Err(_) => Vec::new(),
         };
-        self.clusters.iter().filter_map(report).chain(unknown).collect()
+        // The home of a namespace stays with its data, even if that cluster has left the federation.
+        if let Some(home) = self.layout_of(&federated.key).and_then(|layout| layout.order.first())
+            && !self.clusters.contains_key(home)
+            && !unknown.contains(&&**home)
+        {
+            unknown.push(home);
+        }
+        unknown
     }
 
     /// Returns the next write to the federation API for an object that is being deleted, or `None` if it must wait. The
     /// last write removes the finalizer, after the members have dealt with their copies.
     fn deletion_step(&self, now: Timestamp, federated: &FederatedObject) -> Option<FederationRequest> {
-        let has_cascade = |name: &str| federated.finalizers.iter().any(|finalizer| finalizer == name);
         if !federated.has_finalizer() {
             // Nothing was propagated, but without a garbage collector the object would stay forever.
-            return CASCADE_FINALIZERS
-                .iter()
-                .any(|name| has_cascade(name))
-                .then(|| set_metadata(federated, own_finalizers_removed(federated), Vec::new()));
+            let has_cascade = federated.finalizers.iter().any(|name| CASCADE_FINALIZERS.contains(&name.as_str()));
+            return has_cascade.then(|| set_metadata(federated, own_finalizers_removed(federated), Vec::new()));
         }
-        if has_cascade("orphan") && !federated.is_orphaned {
+        if federated.has_orphan_finalizer() && !federated.is_orphaned {
             // The namespace controller removes this finalizer a few seconds after the deletion of the namespace.
             let annotations = vec![(ON_DELETE_ANNOTATION, "orphan".to_owned())];
             return Some(set_metadata(federated, federated.finalizers.clone(), annotations));
@@ -1354,6 +1492,8 @@ impl Controller {
             // The configuration probably contains a mistake.
             return None;
         }
+
+        // Each member must have dealt with its copy. After `dead_after`, an unavailable one gets a tombstone instead.
         for (name, cluster) in &self.clusters {
             if cluster.queue.is_in_flight(&federated.key) {
                 return None;
@@ -1386,17 +1526,15 @@ impl Controller {
     /// Returns until when the status update of the workload `key` is postponed, or `None` if it need not wait. The status
     /// sums up all members, so it waits up to `dead_after` for each member to list its objects.
     fn end_of_unknown_status(&self, now: Timestamp, key: &ObjectRef) -> Option<Timestamp> {
-        let unknown =
-            self.clusters.values().filter(|one| !one.is_listed(key.kind) && !one.refused.contains_key(&key.kind));
+        let unknown = self.clusters.values().filter(|cluster| cluster.awaits_list(key.kind));
         unknown.map(|cluster| cluster.start + self.settings.dead_after).filter(|end| *end > now).min()
     }
 
     /// Reports whether all available members have stored the revision at which `federated` was deleted.
     fn is_recorded(&self, federated: &FederatedObject) -> bool {
-        let key = self.record_key.clone();
         self.clusters.values().filter(|cluster| cluster.is_available(Kind::ConfigMap)).all(|cluster| {
             // A member that refuses the record must not block deletions.
-            let is_refused = cluster.progress.get(&key).is_some_and(|progress| progress.failure.is_some());
+            let is_refused = cluster.progress.get(&self.record_key).is_some_and(|progress| progress.failure.is_some());
             is_refused || cluster.recorded >= self.guard.stamp(federated.revision)
         })
     }
@@ -1438,9 +1576,9 @@ impl Controller {
         // The tombstone replaces the finalizer, so it must outlive the federated object.
         let is_deleted = self.federated.get(key).is_none_or(|federated| federated.uid != tombstone.uid);
         let Some(cluster) = self.clusters.get(name) else { return false };
-        let has_object =
-            |object: &MemberObject| object.mark.as_ref().is_some_and(|mark| mark.source_uid == tombstone.uid);
-        is_deleted && cluster.is_available(key.kind) && !cluster.objects.get(key).is_some_and(has_object)
+        let mark = cluster.objects.get(key).and_then(|object| object.mark.as_ref());
+        let has_copy = mark.is_some_and(|mark| mark.source_uid == tombstone.uid);
+        is_deleted && cluster.is_available(key.kind) && !has_copy
     }
 
     fn matching_tombstone(&self, cluster: &str, object: Option<&MemberObject>) -> Option<&Tombstone> {
@@ -1451,6 +1589,47 @@ impl Controller {
         let mark = object.mark.as_ref()?;
         self.tombstones.get(&tombstone_name(cluster, &mark.source_uid)).filter(|tombstone| tombstone.key == object.key)
     }
+}
+
+/// Returns the state of `federated` in the member `name`, or `None` if the status of the object does not depend on it.
+fn copy_report<'a>(
+    name: &'a str,
+    cluster: &'a MemberState,
+    federated: &FederatedObject,
+    assignment: Option<&Assignment>,
+) -> Option<CopyReport<'a>> {
+    let key = &federated.key;
+    let state = cluster.progress.get(key).and_then(|progress| progress.state.clone());
+    let mut state = state.unwrap_or(PropagationState::Pending);
+    let object = cluster.copy_of(federated);
+    let is_assigned = assignment.map_or(object.is_some(), |assignment| assignment.contains(name));
+    let has_pods = object.is_some_and(|object| object.status.replicas > 0 || object.replicas > Some(0));
+    let has_problem = matches!(state, PropagationState::Problem { .. });
+    if !is_assigned && !has_pods && !has_problem {
+        return None;
+    }
+
+    let is_gone = cluster.is_dead && !matches!(key.kind, Kind::Namespace | Kind::Service);
+    // The problem of a stateful object stays visible while its cluster is dead.
+    let keeps_problem = has_problem && federated.is_stateful;
+    if is_gone && !keeps_problem {
+        state = PropagationState::Unreachable;
+    }
+    // The status of a deselected copy says nothing about the object.
+    let counts = !is_gone && (is_assigned || !key.kind.has_copied_status());
+    let needs_all_replicas = !is_gone && is_assigned && assignment.is_some_and(|assignment| assignment.is_complete);
+    // With the policy `autoscaled`, the members have autoscalers whose minimum is unknown.
+    let min_replicas = assignment.and_then(|assignment| {
+        assignment.min_replicas().or((assignment.on_cluster_loss == OnClusterLoss::Autoscaled).then_some(0))
+    });
+    Some(CopyReport {
+        cluster: name,
+        state,
+        object: if counts { object } else { None },
+        is_reachable: cluster.is_reachable && counts,
+        planned: if needs_all_replicas { federated.replicas.unwrap_or_default() } else { 0 },
+        min_replicas,
+    })
 }
 
 fn federated_precondition(federated: &FederatedObject) -> Precondition {
@@ -1465,9 +1644,11 @@ fn set_metadata(
     FederationRequest::SetMetadata { precondition: federated_precondition(federated), finalizers, annotations }
 }
 
+/// Returns the finalizers of `federated` without those that the controller must remove.
 fn own_finalizers_removed(federated: &FederatedObject) -> Vec<String> {
-    let is_own = |name: &str| name == FINALIZER || CASCADE_FINALIZERS.contains(&name);
-    federated.finalizers.iter().filter(|name| !is_own(name)).cloned().collect()
+    let mut finalizers = federated.finalizers.clone();
+    finalizers.retain(|name| name != FINALIZER && !CASCADE_FINALIZERS.contains(&name.as_str()));
+    finalizers
 }
 
 /// Planned changes and the state of the federation, for commands and the status page.
@@ -1479,31 +1660,14 @@ impl Controller {
             self.guard.confirm(revision);
         }
         self.assume_records();
+
         let mut changes = Vec::new();
         for (name, cluster) in &self.clusters {
-            for key in self.federated.keys().chain(cluster.objects.keys().filter(|k| !self.federated.contains_key(k))) {
-                let (action, detail) = match self.member_step(now, name, cluster, key) {
-                    Step::Settled | Step::Wait => continue,
-                    Step::Blocked(state @ PropagationState::Problem { .. }) => ("blocked", describe(&state)),
-                    Step::Blocked(PropagationState::Waiting) => {
-                        ("update", "after the rollout in other clusters".to_owned())
-                    }
-                    Step::Blocked(_) => {
-                        let action = if cluster.objects.contains_key(key) { "update" } else { "create" };
-                        (action, "after other objects of its namespace".to_owned())
-                    }
-                    Step::Problem { reason, message } => ("blocked", format!("{reason}: {message}")),
-                    Step::Send { request, reverts, reason_to_keep } => match request {
-                        MemberRequest::Create { .. } => ("create", String::new()),
-                        MemberRequest::Update { .. } => ("update", paths(&reverts)),
-                        MemberRequest::Scale { .. } => ("update", REPLICAS_PATH.to_owned()),
-                        MemberRequest::Adopt { .. } => ("adopt", String::new()),
-                        MemberRequest::Delete { .. } => ("delete", String::new()),
-                        MemberRequest::Release { .. } => ("release", reason_to_keep.unwrap_or_default()),
-                        MemberRequest::CountUnschedulable { .. } | MemberRequest::FindData { .. } => continue,
-                        MemberRequest::FindForeignObjects => ("delete", "if the namespace is empty".to_owned()),
-                    },
-                };
+            let only_in_member = cluster.objects.keys().filter(|key| !self.federated.contains_key(key));
+            for key in self.federated.keys().chain(only_in_member) {
+                let step = self.member_step(now, name, cluster, key);
+                let has_copy = cluster.objects.contains_key(key);
+                let Some((action, detail)) = describe_step(step, has_copy) else { continue };
                 let cluster = name.to_string();
                 let object = key.to_string();
                 changes.push(PlannedChange { cluster, object, action: action.to_owned(), detail });
@@ -1534,7 +1698,8 @@ impl Controller {
 
     /// Returns the status of a cluster, or `None` if it is no longer a member.
     pub fn cluster_status(&self, name: &ClusterName) -> Option<MemberSummary> {
-        self.clusters.get(name).map(|cluster| MemberSummary {
+        let cluster = self.clusters.get(name)?;
+        Some(MemberSummary {
             name: name.to_string(),
             is_synced: self
                 .watched
@@ -1552,12 +1717,17 @@ impl Controller {
     /// may be more.
     pub fn object_statuses(&self, last: Option<&ObjectRef>, limit: usize) -> (Vec<ObjectStatus>, Option<ObjectRef>) {
         let after = last.map_or(Bound::Unbounded, Bound::Excluded);
-        let selected = || self.federated.range::<ObjectRef, _>((after, Bound::Unbounded)).take(limit);
-        let copied = selected()
-            .map(|(_, federated)| federated)
-            .filter(|one| one.has_finalizer() || !self.is_local(one) || self.omission_step(one).is_some());
-        let objects: Vec<ObjectStatus> = copied.map(|federated| self.object_status(federated)).collect();
-        let next = selected().nth(limit.saturating_sub(1)).map(|(key, _)| key.clone());
+        let mut objects = Vec::new();
+        let mut next = None;
+        let batch = self.federated.range::<ObjectRef, _>((after, Bound::Unbounded)).take(limit);
+        for (index, (key, federated)) in batch.enumerate() {
+            if federated.has_finalizer() || !self.is_local(federated) || self.omission_step(federated).is_some() {
+                objects.push(self.object_status(federated));
+            }
+            if index + 1 == limit {
+                next = Some(key.clone());
+            }
+        }
         (objects, next)
     }
 
@@ -1576,16 +1746,40 @@ impl Controller {
 
     /// Reports whether the federation API has replaced `kind` by another version, under which its objects now appear.
     fn is_withdrawn(&self, kind: Kind) -> bool {
-        self.discovered_kinds().all(|one| one != kind)
-            && self.discovered_kinds().any(|one| one.group_and_name() == kind.group_and_name())
+        self.discovered_kinds().all(|discovered| discovered != kind)
+            && self.discovered_kinds().any(|discovered| discovered.group_and_name() == kind.group_and_name())
     }
 
     /// Reports whether the original of a member cluster's object still exists in the federation API.
     fn has_source(&self, object: &MemberObject) -> bool {
-        self.federated.get(&object.key).is_some_and(|f| is_copy(object, f))
+        self.federated.get(&object.key).is_some_and(|federated| is_copy(object, federated))
             || object.key == self.record_key
             || self.is_withdrawn(object.key.kind)
     }
+}
+
+/// Returns the action and the detail of a [`PlannedChange`], or `None` if `step` changes nothing.
+fn describe_step(step: Step, has_copy: bool) -> Option<(&'static str, String)> {
+    Some(match step {
+        Step::Settled | Step::Wait => return None,
+        Step::Blocked(state @ PropagationState::Problem { .. }) => ("blocked", describe(&state)),
+        Step::Blocked(PropagationState::Waiting) => ("update", "after the rollout in other clusters".to_owned()),
+        Step::Blocked(_) => {
+            let action = if has_copy { "update" } else { "create" };
+            (action, "after other objects of its namespace".to_owned())
+        }
+        Step::Problem { reason, message } => ("blocked", format!("{reason}: {message}")),
+        Step::Send { request, reverts, reason_to_keep } => match request {
+            MemberRequest::Create { .. } => ("create", String::new()),
+            MemberRequest::Update { .. } => ("update", paths(&reverts)),
+            MemberRequest::Scale { .. } => ("update", REPLICAS_PATH.to_owned()),
+            MemberRequest::Adopt { .. } => ("adopt", String::new()),
+            MemberRequest::Delete { .. } => ("delete", String::new()),
+            MemberRequest::Release { .. } => ("release", reason_to_keep.unwrap_or_default()),
+            MemberRequest::CountUnschedulable { .. } | MemberRequest::FindData { .. } => return None,
+            MemberRequest::FindForeignObjects => ("delete", "if the namespace is empty".to_owned()),
+        },
+    })
 }
 
 fn describe(state: &PropagationState) -> String {

@@ -63,6 +63,16 @@ impl FederatedObject {
         self.finalizers.iter().any(|finalizer| finalizer == FINALIZER)
     }
 
+    /// Reports whether the object has the finalizer that `kubectl delete --cascade=orphan` adds.
+    pub fn has_orphan_finalizer(&self) -> bool {
+        self.finalizers.iter().any(|finalizer| finalizer == "orphan")
+    }
+
+    /// Reports whether the object's own annotations are valid and keep it in the federation API.
+    pub fn has_local_placement(&self) -> bool {
+        self.placement.as_ref().is_ok_and(|placement| placement.is_local)
+    }
+
     /// Reports whether the status shows that a Job or Pod has started in a member.
     pub fn has_started(&self) -> bool {
         self.key.kind.runs_once() && !self.status["startTime"].is_null() || self.has_finished()
@@ -75,8 +85,10 @@ impl FederatedObject {
 
     /// Reports whether `other` has the same desired state. Status and server-generated metadata may differ.
     pub fn has_same_intent(&self, other: &FederatedObject) -> bool {
-        let state = |one: &FederatedObject| (one.uid.clone(), one.is_deleted, one.has_finalizer());
-        state(self) == state(other) && self.has_same_content(other)
+        self.uid == other.uid
+            && self.is_deleted == other.is_deleted
+            && self.has_finalizer() == other.has_finalizer()
+            && self.has_same_content(other)
     }
 
     /// Reports whether `other` has the same template, replicas, annotations and need for an operator.

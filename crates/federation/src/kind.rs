@@ -112,21 +112,30 @@ impl Kind {
     /// Returns the kind with this description, or `None` if the process has already seen 10,000 others.
     pub fn of(resource: Resource<'_>) -> Option<Kind> {
         static DISCOVERED: Mutex<BTreeSet<&'static Resource<'static>>> = Mutex::new(BTreeSet::new());
-        let is_same = |kind: &Kind| (kind.api_version(), kind.name()) == (resource.api_version, resource.name);
-        if let Some(known) = Kind::KNOWN.into_iter().find(is_same) {
+        let known = Kind::KNOWN
+            .into_iter()
+            .find(|kind| kind.api_version() == resource.api_version && kind.name() == resource.name);
+        if let Some(known) = known {
             return Some(known);
         }
         let mut discovered = DISCOVERED.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(stored) = discovered.iter().find(|stored| ***stored == resource) {
             return Some(Kind::Other(stored));
         }
-        (discovered.len() < MAX_KINDS).then(|| {
-            let [api_version, name, plural] =
-                [resource.api_version, resource.name, resource.plural].map(|text| &*text.to_owned().leak());
-            let stored = Box::leak(Box::new(Resource { api_version, name, plural, ..resource }));
-            discovered.insert(stored);
-            Kind::Other(stored)
-        })
+        if discovered.len() >= MAX_KINDS {
+            return None;
+        }
+
+        // The description is never freed, so that `Kind` can be `Copy`.
+        let stored: &'static Resource<'static> = Box::leak(Box::new(Resource {
+            api_version: resource.api_version.to_owned().leak(),
+            name: resource.name.to_owned().leak(),
+            plural: resource.plural.to_owned().leak(),
+            is_namespaced: resource.is_namespaced,
+            has_status: resource.has_status,
+        }));
+        discovered.insert(stored);
+        Some(Kind::Other(stored))
     }
 
     pub fn resource(self) -> Resource<'static> {
@@ -220,9 +229,8 @@ impl Kind {
 
     /// Reports whether this is a custom resource to which a working operator always gives a status.
     pub fn expects_status(self) -> bool {
-        let is_optional =
-            |(pattern, status): &(&str, StatusUse)| *status == StatusUse::Optional && self.matches(pattern);
-        self.is_custom() && self.resource().has_status && !CONFIGURATION_KINDS.iter().any(is_optional)
+        let mut optional = CONFIGURATION_KINDS.iter().filter(|(_, status)| *status == StatusUse::Optional);
+        self.is_custom() && self.resource().has_status && !optional.any(|(pattern, _)| self.matches(pattern))
     }
 
     /// Reports whether a second copy of the object would repeat its work.

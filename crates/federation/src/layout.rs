@@ -83,6 +83,14 @@ pub enum Limit {
     Dependency(ObjectRef),
 }
 
+/// Greatest width that one object allows. The order of the fields makes the strictest limit the smallest.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct WidthLimit<'a> {
+    width: usize,
+    reason: Limit,
+    object: &'a ObjectRef,
+}
+
 /// Clusters of one object.
 #[derive(Debug, Clone, Default)]
 pub struct Assignment<'a> {
@@ -112,52 +120,47 @@ impl NamespaceLayout {
         exists: impl Fn(&ObjectRef) -> bool,
         clusters: &[LayoutCluster],
     ) -> NamespaceLayout {
-        let key = &namespace.key;
         let defaults = placement(namespace);
-        let is_copied = |one: &&FederatedObject| !placement(one).is_local && !defaults.is_local;
-        let objects: Vec<&FederatedObject> = objects.iter().copied().filter(is_copied).collect();
+        let objects: Vec<&FederatedObject> =
+            objects.iter().copied().filter(|object| !placement(object).is_local && !defaults.is_local).collect();
+        // The followers are the objects that the layout places, because their annotations select no clusters.
         let is_each = defaults.spread.as_ref().is_some_and(|spread| spread.is_each);
-        let followers: Vec<_> =
-            objects.iter().copied().filter(|one| !is_each && !placement(one).is_explicit()).collect();
+        let followers: Vec<&FederatedObject> =
+            objects.iter().copied().filter(|object| !is_each && !placement(object).is_explicit()).collect();
         let (order, unconfirmed) = order(namespace, &followers, clusters);
         let services = Services::new(&objects);
         let autoscaled = autoscaled(&objects);
-        let replicas = |one: &FederatedObject| autoscaled.get(&one.key).map(|one| one.replicas).or(one.replicas);
-        let limits =
-            followers.iter().filter_map(|one| Some((width_limit(one, replicas(one), &services, &exists)?, &one.key)));
-        let limits: Vec<_> = limits.collect();
-        let limit = limits.iter().min().filter(|((width, _), _)| *width < order.len() && !defect!(WidthIgnored));
-        // The pods of a workload cannot start without their claim.
-        let has_claim = |one: &FederatedObject| {
-            followers.iter().any(|claim| claim.is_stateful && one.dependencies.contains(&claim.key))
-        };
-        let settled = followers.iter().filter(|_| !defect!(SettledWidthIgnored)).filter_map(|object| {
-            let replicas = replicas(object).filter(|_| object.key.kind.is_divisible())?;
-            let key = width_key(&object.key);
-            let width = (*defaults.settled_widths.get(&key)?).min(replicas as usize).min(order.len());
-            (width > 1 && !has_claim(object)).then_some((key, width))
-        });
+
+        let limits: Vec<WidthLimit> = followers
+            .iter()
+            .filter_map(|object| width_limit(object, replicas_of(object, &autoscaled), &services, &exists))
+            .collect();
+        let limit = limits.iter().min().filter(|limit| limit.width < order.len() && !defect!(WidthIgnored));
+
         let mut layout = NamespaceLayout {
             defaults: defaults.clone(),
             awaits_search: defaults.adopt == Some(true) && namespace.data.is_none(),
             usable: order.clone(),
-            width: limit.map_or(order.len(), |((width, _), _)| *width),
-            settled_widths: settled.collect(),
+            width: limit.map_or(order.len(), |limit| limit.width),
+            settled_widths: settled_widths(defaults, &followers, &autoscaled, order.len()),
             used: Vec::new(),
-            limit: limit.map(|((_, reason), key)| ((*key).clone(), reason.clone())),
+            limit: limit.map(|limit| (limit.object.clone(), limit.reason.clone())),
             gaps: Vec::new(),
-            obstacle: survival::obstacle(key, defaults, &objects, limits.iter().map(|((_, limit), key)| (*key, limit))),
+            obstacle: survival::obstacle(&namespace.key, defaults, &objects, &limits),
             survival: None,
             order,
             unconfirmed,
             autoscaled,
         };
+
+        // The remaining fields depend on the assignments, which need the fields above.
         if layout.obstacle.is_none() {
             layout.leave_lost_clusters(clusters);
         }
         for object in objects.iter().filter(|object| object.is_stateful) {
-            let target = layout.assign(object, clusters.iter().copied()).unconfirmed;
-            layout.unconfirmed.extend(target.map(|target| (object.key.clone(), target)));
+            if let Some(target) = layout.assign(object, clusters.iter().copied()).unconfirmed {
+                layout.unconfirmed.push((object.key.clone(), target));
+            }
         }
         layout.used = layout.used_clusters(&objects, clusters);
         layout.gaps = layout.find_gaps(&objects, &services, clusters);
@@ -167,21 +170,25 @@ impl NamespaceLayout {
 
     /// Removes the lost clusters from `usable`, and the spare clusters that lack an operator unless no other remains.
     fn leave_lost_clusters(&mut self, clusters: &[LayoutCluster]) {
-        let find = |name: &ClusterName| clusters.iter().find(|cluster| cluster.name == name);
-        self.usable.retain(|name| find(name).is_none_or(|cluster| !cluster.is_lost));
-        let regular = &self.order[..self.settled_widths.values().copied().fold(self.width, usize::max)];
-        let is_fit = |name: &ClusterName| regular.contains(name) || find(name).is_none_or(|one| one.unserved.is_none());
-        if self.usable.iter().any(is_fit) {
-            self.usable.retain(is_fit);
+        self.usable.retain(|name| find_cluster(clusters, name).is_none_or(|cluster| !cluster.is_lost));
+
+        // The regular clusters are those that the namespace uses while no cluster is lost.
+        let greatest_width = self.settled_widths.values().copied().fold(self.width, usize::max);
+        let regular = &self.order[..greatest_width];
+        let mut served = self.usable.clone();
+        served.retain(|name| {
+            regular.contains(name) || find_cluster(clusters, name).is_none_or(|cluster| cluster.unserved.is_none())
+        });
+        if !served.is_empty() {
+            self.usable = served;
         }
     }
 
     /// Reports whether the home is recorded on the Namespace. Until then, another instance could choose another home. A
     /// Namespace that adopts must also have been searched, because its application may already run in a member.
     pub fn is_recorded(&self) -> bool {
-        self.order
-            .first()
-            .is_none_or(|home| !self.awaits_search && self.defaults.recorded_order.iter().any(|name| **name == **home))
+        let Some(home) = self.order.first() else { return true };
+        !self.awaits_search && self.defaults.recorded_order.iter().any(|name| **name == **home)
     }
 
     /// Returns the clusters for an object of this namespace. `clusters` returns all members.
@@ -190,40 +197,38 @@ impl NamespaceLayout {
         object: &'a FederatedObject,
         clusters: impl Iterator<Item = LayoutCluster<'c>>,
     ) -> Assignment<'a> {
-        let own = placement(object);
+        let annotations = placement(object);
         let kind = object.key.kind;
         if self.defaults.is_local && !defect!(LocalObjectCopied) {
             return Assignment::default();
         }
-        let spread = own.spread.as_ref().or(self.defaults.spread.as_ref());
+        let spread = annotations.spread.as_ref().or(self.defaults.spread.as_ref());
         let is_each = spread.is_some_and(|spread| spread.is_each);
-        let first = |count: usize| Cow::from(&self.usable[..count.min(self.usable.len())]);
-        let settled =
-            (!self.settled_widths.is_empty()).then(|| self.settled_widths.get(&width_key(&object.key))).flatten();
-        let width = self.width.max(settled.copied().unwrap_or_default());
-        let policy = own.on_cluster_loss.or(self.defaults.on_cluster_loss);
-        let (clusters, spare) = if own.clusters.is_some() || own.is_local {
-            (Assignment::selected_by(own, clusters).clusters, &[][..])
-        } else if own.is_explicit() || is_each {
+        let width = self.width_of(&object.key);
+        let policy = annotations.on_cluster_loss.or(self.defaults.on_cluster_loss);
+
+        let (clusters, spare) = if annotations.clusters.is_some() || annotations.is_local {
+            (Assignment::selected_by(annotations, clusters).clusters, &[][..])
+        } else if annotations.is_explicit() || is_each {
             (Cow::from(&self.order), &[][..])
         } else if kind == Kind::CronJob && policy != Some(OnClusterLoss::Replace) {
             // A lost home may only be cut off, and then both copies would run.
             (Cow::from(self.order.get(..1).unwrap_or_default()), &self.order[..])
         } else if (object.is_stateful || kind.runs_once() || kind == Kind::CronJob) && !defect!(HomeIgnored) {
-            (first(1), &self.order[..])
+            (self.first_usable(1), &self.order[..])
         } else if kind.is_divisible() {
-            (first(width), &self.order[..])
+            (self.first_usable(width), &self.order[..])
         } else {
             (Cow::from(&self.used), &self.order[..])
         };
-        let default_policy = if self.obstacle.is_none() { OnClusterLoss::Replace } else { OnClusterLoss::Keep };
+
+        // State stays with its data until the user confirms the move.
         let unconfirmed = unconfirmed_target(&self.defaults, object, &clusters).cloned();
+        let clusters =
+            if unconfirmed.is_some() { data_clusters(object).map(ClusterName::from).collect() } else { clusters };
+        let default_policy = if self.obstacle.is_none() { OnClusterLoss::Replace } else { OnClusterLoss::Keep };
         Assignment {
-            clusters: if unconfirmed.is_some() {
-                data_clusters(object).map(ClusterName::from).collect()
-            } else {
-                clusters
-            },
+            clusters,
             spare,
             is_complete: is_each || !kind.is_divisible(),
             spread,
@@ -234,6 +239,21 @@ impl NamespaceLayout {
         }
     }
 
+    /// Returns the first `count` usable clusters, or all if there are fewer.
+    fn first_usable(&self, count: usize) -> Cow<'_, [ClusterName]> {
+        Cow::from(&self.usable[..count.min(self.usable.len())])
+    }
+
+    /// Returns the width of the namespace, or the greater one that the workload `key` has settled at.
+    fn width_of(&self, key: &ObjectRef) -> usize {
+        // Most namespaces have no settled widths, and `width_key` allocates.
+        if self.settled_widths.is_empty() {
+            return self.width;
+        }
+        let settled = self.settled_widths.get(&width_key(key)).copied().unwrap_or_default();
+        self.width.max(settled)
+    }
+
     /// Reports whether `signpost.dev/start-empty` of the object or its Namespace contains `value`.
     pub fn may_start_empty(&self, object: &FederatedObject, value: &str) -> bool {
         may_start_empty(&self.defaults, object, value)
@@ -242,22 +262,26 @@ impl NamespaceLayout {
     /// Returns the first `width` clusters, and all others in which an object can run pods.
     fn used_clusters(&self, objects: &[&FederatedObject], clusters: &[LayoutCluster]) -> Vec<ClusterName> {
         let mut used: BTreeSet<ClusterName> = self.usable.iter().take(self.width).cloned().collect();
-        for object in objects.iter().filter(|one| one.key.kind.pod_template_path().is_some() || one.is_stateful) {
+        for object in
+            objects.iter().filter(|object| object.key.kind.pod_template_path().is_some() || object.is_stateful)
+        {
             used.extend(self.assign(object, clusters.iter().copied()).clusters.iter().cloned());
         }
         self.order.iter().filter(|name| used.contains(*name)).cloned().collect()
     }
 
+    /// Returns [`NamespaceLayout::gaps`].
     fn find_gaps(
         &self,
         objects: &[&FederatedObject],
         services: &Services,
-        all: &[LayoutCluster],
+        clusters: &[LayoutCluster],
     ) -> Vec<(ObjectRef, Vec<ClusterName>)> {
         let mut with_pods: BTreeSet<ClusterName> = BTreeSet::new();
         let mut with_endpoints: BTreeMap<&ObjectRef, BTreeSet<ClusterName>> = BTreeMap::new();
-        for object in objects.iter().filter(|one| one.key.kind != Kind::Service && !one.pod_labels.is_empty()) {
-            let assignment = self.assign(object, all.iter().copied());
+        for object in objects.iter().filter(|object| object.key.kind != Kind::Service && !object.pod_labels.is_empty())
+        {
+            let assignment = self.assign(object, clusters.iter().copied());
             for name in assignment.clusters_with_pods(object) {
                 with_pods.insert(name.clone());
                 for service in services.selecting(object) {
@@ -294,9 +318,9 @@ impl<'a> Services<'a> {
 
 impl<'a> Assignment<'a> {
     /// Returns the assignment of an object that only its own annotations place, such as a Namespace.
-    pub fn selected_by<'c>(own: &Placement, clusters: impl Iterator<Item = LayoutCluster<'c>>) -> Assignment<'a> {
-        let is_propagated = !own.is_local || defect!(LocalObjectCopied);
-        let selected = clusters.filter(|cluster| is_propagated && own.selects(cluster.name, cluster.labels));
+    pub fn selected_by<'c>(placement: &Placement, clusters: impl Iterator<Item = LayoutCluster<'c>>) -> Assignment<'a> {
+        let is_propagated = !placement.is_local || defect!(LocalObjectCopied);
+        let selected = clusters.filter(|cluster| is_propagated && placement.selects(cluster.name, cluster.labels));
         Assignment { clusters: selected.map(|cluster| cluster.name.clone()).collect(), ..Assignment::default() }
     }
 
@@ -323,12 +347,12 @@ impl<'a> Assignment<'a> {
 
     /// Returns the number of replicas to distribute: those of `object`, or more if its autoscaler demands them.
     pub fn replicas(&self, object: &FederatedObject) -> Option<u32> {
-        self.autoscaled.map(|one| one.replicas).or(object.replicas)
+        self.autoscaled.map(|autoscaled| autoscaled.replicas).or(object.replicas)
     }
 
     /// Returns the minimum of the workload's federated autoscaler, or `None` if it has none.
     pub fn min_replicas(&self) -> Option<u32> {
-        self.autoscaled.map(|one| one.minimum)
+        self.autoscaled.map(|autoscaled| autoscaled.minimum)
     }
 
     /// Returns the clusters that run pods of `object`, if all of them have room.
@@ -345,23 +369,27 @@ impl<'a> Assignment<'a> {
             return self.clusters.iter().map(|name| (name, total)).collect();
         }
         let follows_layout = !self.spare.is_empty();
-        // A cluster that replaces a lost one takes its weight, so that the others lose no replica.
         let regular = if follows_layout { &self.spare[..self.width] } else { &self.clusters[..] };
         let mut lost = regular.iter().filter(|name| !self.contains(name));
-        let (names, planned): (Vec<&ClusterName>, Vec<PlannedCluster>) = (self.clusters.iter())
-            .filter_map(|name| {
-                let original = if regular.contains(name) { name } else { lost.next().unwrap_or(name) };
-                let spread = self.spread.map_or_else(ClusterSpread::default, |spread| spread.of(original));
-                let max = spread.max_replicas.unwrap_or(u32::MAX).min(capacity(name)?);
-                // A cluster without a replica would lack the endpoints of a Service.
-                let min = spread.min_replicas.max(u32::from(follows_layout)).min(max);
-                Some((name, PlannedCluster { name, weight: spread.weight, min, max }))
-            })
-            .unzip();
+        let mut names = Vec::new();
+        let mut planned = Vec::new();
+        for name in self.clusters.iter() {
+            // A cluster that replaces a lost one takes its weight, so that the others lose no replica.
+            let original = if regular.contains(name) { name } else { lost.next().unwrap_or(name) };
+            let spread = self.spread.map_or_else(ClusterSpread::default, |spread| spread.of(original));
+            let Some(capacity) = capacity(name) else { continue };
+            let max = spread.max_replicas.unwrap_or(u32::MAX).min(capacity);
+            // A cluster without a replica would lack the endpoints of a Service.
+            let min = if follows_layout { spread.min_replicas.max(1) } else { spread.min_replicas };
+            names.push(name);
+            planned.push(PlannedCluster { name, weight: spread.weight, min: min.min(max), max });
+        }
+
         // If a namespace moves, its remaining clusters advance in the order, so that they lose no replica.
-        let replicas = match follows_layout {
-            true => distribute_in_order(total, &planned),
-            false => distribute(total, &planned, &object.uid),
+        let replicas = if follows_layout {
+            distribute_in_order(total, &planned)
+        } else {
+            distribute(total, &planned, &object.uid)
         };
         names.into_iter().zip(replicas).collect()
     }
@@ -386,19 +414,23 @@ fn placement(object: &FederatedObject) -> &Placement {
     object.placement.as_ref().unwrap_or(&DEFAULT)
 }
 
+fn find_cluster<'a, 'c>(clusters: &'a [LayoutCluster<'c>], name: &ClusterName) -> Option<&'a LayoutCluster<'c>> {
+    clusters.iter().find(|cluster| cluster.name == name)
+}
+
+/// Returns the index of `name` in `names`, or `usize::MAX` if it is missing, so that such a cluster is sorted last.
+pub(crate) fn rank_in(names: &[String], name: &str) -> usize {
+    names.iter().position(|listed| listed == name).unwrap_or(usize::MAX)
+}
+
 /// Returns the clusters in which a stateful object has its data.
 fn data_clusters(object: &FederatedObject) -> impl Iterator<Item = &str> {
-    object
-        .data
-        .as_ref()
-        .filter(|_| object.is_stateful)
-        .into_iter()
-        .flat_map(|record| record.copies.keys())
-        .map(String::as_str)
+    let record = if object.is_stateful { object.data.as_ref() } else { None };
+    record.into_iter().flat_map(|record| record.copies.keys()).map(String::as_str)
 }
 
 fn may_start_empty(defaults: &Placement, object: &FederatedObject, value: &str) -> bool {
-    placement(object).start_empty.iter().chain(&defaults.start_empty).any(|one| one == value)
+    placement(object).start_empty.iter().chain(&defaults.start_empty).any(|confirmed| confirmed == value)
         || [defect!(ConfirmationSkipped), defect!(ClaimsMoved)].contains(&true)
 }
 
@@ -408,7 +440,10 @@ fn unconfirmed_target<'a>(
     object: &FederatedObject,
     targets: &'a [ClusterName],
 ) -> Option<&'a ClusterName> {
-    data_clusters(object).find(|name| targets.iter().all(|target| **target != **name))?;
+    let leaves_data = data_clusters(object).any(|name| targets.iter().all(|target| **target != *name));
+    if !leaves_data {
+        return None;
+    }
     let mut new = targets.iter().filter(|target| data_clusters(object).all(|name| *name != ***target));
     new.find(|target| !may_start_empty(defaults, object, target))
 }
@@ -420,72 +455,122 @@ fn order(
     clusters: &[LayoutCluster],
 ) -> (Vec<ClusterName>, Vec<(ObjectRef, ClusterName)>) {
     let defaults = placement(namespace);
-    let position = |names: &[String], name: &str| names.iter().position(|one| one == name).unwrap_or(usize::MAX);
     let named = match &defaults.clusters {
         Some(ClusterSelector::Names(names)) => &names[..],
         Some(ClusterSelector::All | ClusterSelector::Labels(_)) | None => &[],
     };
-    let is_selected = |cluster: &&LayoutCluster| {
-        let has_replicas = defaults.spread.as_ref().is_none_or(|spread| spread.of(cluster.name).gets_replicas());
-        has_replicas && !defaults.is_local && defaults.selects(cluster.name, cluster.labels)
-    };
     let with_data: BTreeSet<&str> = followers.iter().flat_map(|object| data_clusters(object)).collect();
-    let mut selected: Vec<&LayoutCluster> = clusters.iter().filter(is_selected).collect();
+    let mut selected: Vec<&LayoutCluster> = clusters.iter().filter(|cluster| is_selected(defaults, cluster)).collect();
     selected.sort_by_cached_key(|cluster| {
         let name = &**cluster.name;
         let is_adopted = namespace.data.as_ref().is_some_and(|record| record.copies.contains_key(name));
-        let [chosen, recorded, listed] =
-            [&defaults.order, &defaults.recorded_order, named].map(|names| position(names, name));
-        (chosen, !with_data.contains(name), !is_adopted, recorded, listed, cluster.is_lost)
+        // The criteria, from the most important one. `false` is sorted before `true`.
+        (
+            rank_in(&defaults.order, name),
+            !with_data.contains(name),
+            !is_adopted,
+            rank_in(&defaults.recorded_order, name),
+            rank_in(named, name),
+            cluster.is_lost,
+        )
     });
     let mut order: Vec<ClusterName> = selected.into_iter().map(|cluster| cluster.name.clone()).collect();
+
     let desired = order.first().cloned();
-    let is_held =
-        |one: &&&FederatedObject| desired.is_none() || unconfirmed_target(defaults, one, desired.as_slice()).is_some();
-    let held = || followers.iter().filter(is_held);
-    // This cluster may have left the federation or lost a label.
-    let home =
-        held().flat_map(|object| data_clusters(object)).min_by_key(|name| position(&defaults.recorded_order, name));
-    let Some(home) = home.filter(|_| desired.as_ref().is_none_or(|name| !with_data.contains(&**name))) else {
+    if desired.as_ref().is_some_and(|name| with_data.contains(&**name)) {
+        return (order, Vec::new());
+    }
+
+    // Objects that would start empty in the desired home keep the home in a cluster with their data. That cluster need not
+    // be selected: it may have left the federation or lost a label.
+    let held: Vec<&FederatedObject> = followers
+        .iter()
+        .copied()
+        .filter(|object| desired.is_none() || unconfirmed_target(defaults, object, desired.as_slice()).is_some())
+        .collect();
+    let candidates = held.iter().flat_map(|object| data_clusters(object));
+    let Some(home) = candidates.min_by_key(|name| rank_in(&defaults.recorded_order, name)) else {
         return (order, Vec::new());
     };
     order.retain(|name| **name != *home);
     order.insert(0, home.into());
-    (order, held().filter_map(|object| Some((object.key.clone(), desired.clone()?))).collect())
+    let unconfirmed = match desired {
+        Some(desired) => held.iter().map(|object| (object.key.clone(), desired.clone())).collect(),
+        None => Vec::new(),
+    };
+    (order, unconfirmed)
+}
+
+/// Reports whether the annotations of a Namespace let its objects use `cluster`.
+fn is_selected(defaults: &Placement, cluster: &LayoutCluster) -> bool {
+    let has_replicas = defaults.spread.as_ref().is_none_or(|spread| spread.of(cluster.name).gets_replicas());
+    has_replicas && !defaults.is_local && defaults.selects(cluster.name, cluster.labels)
+}
+
+/// Returns [`NamespaceLayout::settled_widths`]: the recorded widths, as far as they are still possible.
+fn settled_widths(
+    defaults: &Placement,
+    followers: &[&FederatedObject],
+    autoscaled: &BTreeMap<ObjectRef, Autoscaled>,
+    cluster_count: usize,
+) -> BTreeMap<String, usize> {
+    let mut widths = BTreeMap::new();
+    for workload in followers.iter().filter(|object| object.key.kind.is_divisible() && !defect!(SettledWidthIgnored)) {
+        let Some(replicas) = replicas_of(workload, autoscaled) else { continue };
+        let key = width_key(&workload.key);
+        let Some(&recorded) = defaults.settled_widths.get(&key) else { continue };
+        let width = recorded.min(replicas as usize).min(cluster_count);
+        // The pods of a workload cannot start without their claim, which is only at home.
+        let has_claim = followers.iter().any(|claim| claim.is_stateful && workload.dependencies.contains(&claim.key));
+        if width > 1 && !has_claim {
+            widths.insert(key, width);
+        }
+    }
+    widths
+}
+
+/// Returns the number of replicas to distribute: those of `object`, or more if its autoscaler demands them.
+fn replicas_of(object: &FederatedObject, autoscaled: &BTreeMap<ObjectRef, Autoscaled>) -> Option<u32> {
+    autoscaled.get(&object.key).map(|autoscaled| autoscaled.replicas).or(object.replicas)
 }
 
 /// Returns [`NamespaceLayout::autoscaled`].
 fn autoscaled(objects: &[&FederatedObject]) -> BTreeMap<ObjectRef, Autoscaled> {
     let replicas: BTreeMap<&ObjectRef, u32> =
-        objects.iter().filter_map(|one| Some((&one.key, one.replicas?))).collect();
-    let targets = objects.iter().filter_map(|autoscaler| {
-        let minimum = autoscaler.min_replicas?;
-        let target = autoscaler.dependencies.first()?;
+        objects.iter().filter_map(|object| Some((&object.key, object.replicas?))).collect();
+    let mut targets = BTreeMap::new();
+    for autoscaler in objects {
+        let Some(minimum) = autoscaler.min_replicas else { continue };
+        let Some(target) = autoscaler.dependencies.first() else { continue };
+        let Some(&count) = replicas.get(target) else { continue };
         // 0 replicas switch a HorizontalPodAutoscaler off.
-        let replicas = *replicas.get(target).filter(|count| **count > 0 || autoscaler.key.kind.is_scaled_object())?;
-        Some((target.clone(), Autoscaled { minimum, replicas: replicas.max(minimum).max(1) }))
-    });
-    targets.collect()
+        if count > 0 || autoscaler.key.kind.is_scaled_object() {
+            targets.insert(target.clone(), Autoscaled { minimum, replicas: count.max(minimum).max(1) });
+        }
+    }
+    targets
 }
 
 /// Returns the greatest width that `object` allows and the reason, or `None` if it allows any.
-fn width_limit(
-    object: &FederatedObject,
+fn width_limit<'a>(
+    object: &'a FederatedObject,
     replicas: Option<u32>,
     services: &Services,
     exists: impl Fn(&ObjectRef) -> bool,
-) -> Option<(usize, Limit)> {
-    let kind = object.key.kind;
+) -> Option<WidthLimit<'a>> {
+    let key = &object.key;
     if object.is_stateful {
-        return Some((1, Limit::Data));
+        return Some(WidthLimit { width: 1, reason: Limit::Data, object: key });
     }
-    if let Some(missing) =
-        object.dependencies.iter().find(|key| kind.is_workload() && replicas != Some(0) && !exists(key))
+    if key.kind.is_workload()
+        && replicas != Some(0)
+        && let Some(missing) = object.dependencies.iter().find(|dependency| !exists(dependency))
     {
-        return Some((1, Limit::Dependency(missing.clone())));
+        return Some(WidthLimit { width: 1, reason: Limit::Dependency(missing.clone()), object: key });
     }
-    let replicas = if kind == Kind::Pod { 1 } else { replicas.filter(|replicas| *replicas > 0)? };
-    services.selecting(object).next().map(|_| (replicas as usize, Limit::Replicas))
+    let replicas = if key.kind == Kind::Pod { 1 } else { replicas.filter(|replicas| *replicas > 0)? };
+    let has_service = services.selecting(object).next().is_some();
+    has_service.then_some(WidthLimit { width: replicas as usize, reason: Limit::Replicas, object: key })
 }
 
 /// Reports whether the pods of `object` are endpoints of `service`.

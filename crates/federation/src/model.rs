@@ -112,8 +112,11 @@ pub type Revision = u64;
 /// Reports whether the `status` of a Job or Pod shows its end, with or without success.
 pub fn is_final(status: &Value) -> bool {
     let mut conditions = status["conditions"].as_array().into_iter().flatten();
-    matches!(status["phase"].as_str(), Some("Succeeded" | "Failed"))
-        || conditions.any(|one| matches!(one["type"].as_str(), Some("Complete" | "Failed")) && one["status"] == "True")
+    let pod_has_ended = matches!(status["phase"].as_str(), Some("Succeeded" | "Failed"));
+    let job_has_ended = conditions.any(|condition| {
+        matches!(condition["type"].as_str(), Some("Complete" | "Failed")) && condition["status"] == "True"
+    });
+    pod_has_ended || job_has_ended
 }
 
 /// Returns the objects of one kind in one namespace, ordered by name.

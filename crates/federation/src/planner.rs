@@ -36,20 +36,26 @@ pub fn distribute_in_order(total: u32, clusters: &[PlannedCluster]) -> Vec<u32> 
 }
 
 fn distribute_with(total: u32, clusters: &[PlannedCluster], ties: Option<&[[u8; 32]]>) -> Vec<u32> {
+    let mut minimums = Vec::new();
+    let mut shares = Vec::new();
+    for (index, cluster) in clusters.iter().enumerate() {
+        let hash = ties.map(|ties| &ties[index]);
+        minimums.push(Recipient {
+            weight: 1,
+            limit: cluster.min.min(cluster.max),
+            // The lowest value wins, so the highest weight comes first.
+            tie: hash.map(|hash| (u32::MAX - cluster.weight, hash)),
+        });
+        shares.push(Recipient {
+            weight: cluster.weight,
+            limit: if cluster.weight == 0 { 0 } else { cluster.max },
+            tie: hash.map(|hash| (0, hash)),
+        });
+    }
+
     let mut assigned = vec![0; clusters.len()];
-    let tie = |index: usize, rank: u32| ties.map(|ties| (rank, &ties[index]));
-    let minimums = clusters.iter().enumerate().map(|(index, cluster)| Recipient {
-        weight: 1,
-        limit: cluster.min.min(cluster.max),
-        tie: tie(index, u32::MAX - cluster.weight),
-    });
-    assign(total, &minimums.collect::<Vec<_>>(), &mut assigned);
-    let shares = clusters.iter().enumerate().map(|(index, cluster)| Recipient {
-        weight: cluster.weight,
-        limit: if cluster.weight == 0 { 0 } else { cluster.max },
-        tie: tie(index, 0),
-    });
-    assign(total, &shares.collect::<Vec<_>>(), &mut assigned);
+    assign(total, &minimums, &mut assigned);
+    assign(total, &shares, &mut assigned);
     assigned
 }
 
@@ -88,7 +94,6 @@ impl Recipient<'_> {
 
 /// Adds replicas to `assigned` (one count per cluster) by weight, until the sum is `total` or all limits are reached.
 fn assign(total: u32, shares: &[Recipient], assigned: &mut [u32]) {
-    let sum = |counts: &[u32]| counts.iter().map(|count| u64::from(*count)).sum::<u64>();
     // Most replicas are assigned at once: all up to the highest price that `total` can afford. The highest possible
     // price is (2 * u32::MAX + 1) / 1, which has 33 bits before the binary point.
     let mut price = 0;
@@ -102,11 +107,13 @@ fn assign(total: u32, shares: &[Recipient], assigned: &mut [u32]) {
     for (share, count) in shares.iter().zip(&mut *assigned) {
         *count = share.affordable(price, *count);
     }
+
     // The next price adds at most one replica to each cluster, so the rest is smaller than the number of clusters.
-    for _ in sum(assigned)..u64::from(total) {
+    let sum: u64 = assigned.iter().map(|count| u64::from(*count)).sum();
+    for _ in sum..u64::from(total) {
         let next = (0..shares.len())
-            .filter(|i| assigned[*i] < shares[*i].limit)
-            .min_by(|i, k| shares[*i].compare(assigned[*i], &shares[*k], assigned[*k]));
+            .filter(|&index| assigned[index] < shares[index].limit)
+            .min_by(|&left, &right| shares[left].compare(assigned[left], &shares[right], assigned[right]));
         let Some(next) = next else { return };
         assigned[next] += 1;
     }
@@ -128,37 +135,45 @@ pub struct ClusterReplicas {
     pub target: u32,
 }
 
+impl ClusterReplicas {
+    /// Returns the ready replicas that stay. After a decrease, `ready` still includes replicas that are being deleted.
+    fn remaining(&self) -> u32 {
+        self.ready.min(self.current)
+    }
+}
+
 /// Returns the replicas that each cluster may have now. Increases apply at once. A decrease waits until the
 /// replicas are ready elsewhere: it never reduces the number of ready replicas of all clusters below `needed`.
 ///
 /// Replicas that are not ready can be removed at once, because Kubernetes deletes them first. If several clusters
 /// wait, the first ones in `clusters` are reduced first.
 pub fn limit_decreases(needed: u32, clusters: &[ClusterReplicas]) -> Vec<u32> {
-    // After a decrease, `ready` still includes replicas that are being deleted.
-    let remaining = |cluster: &ClusterReplicas| cluster.ready.min(cluster.current);
     let confirmed = clusters.iter().filter(|cluster| cluster.is_confirmed);
-    let ready: u64 = confirmed.map(|cluster| u64::from(remaining(cluster))).sum();
+    let ready: u64 = confirmed.map(|cluster| u64::from(cluster.remaining())).sum();
     let is_enough = ready >= u64::from(needed);
+    let is_complete = clusters.iter().all(|cluster| cluster.remaining() >= cluster.target);
+
     let mut surplus = ready.saturating_sub(u64::from(needed));
-    let is_complete = clusters.iter().all(|cluster| remaining(cluster) >= cluster.target);
-    let limit = |cluster: &ClusterReplicas| {
+    let mut limits = Vec::new();
+    for cluster in clusters {
         if cluster.target >= cluster.current || defect!(EarlyDecrease) {
-            return cluster.target;
+            limits.push(cluster.target);
+            continue;
         }
-        let unneeded = remaining(cluster).saturating_sub(cluster.target);
-        let removed = match cluster.is_confirmed {
-            true => unneeded.min(u32::try_from(surplus).unwrap_or(u32::MAX)),
-            false if is_enough => unneeded,
-            false => 0,
-        };
+        let unneeded = cluster.remaining().saturating_sub(cluster.target);
+        let mut removed = 0;
         if cluster.is_confirmed {
+            removed = unneeded.min(u32::try_from(surplus).unwrap_or(u32::MAX));
             surplus -= u64::from(removed);
+        } else if is_enough {
+            // The replicas of this cluster are not part of `ready`, so their removal uses none of the surplus.
+            removed = unneeded;
         }
         // Replicas that are unready for a moment are still needed while others are being created.
-        let kept = if cluster.is_settling && !is_complete { cluster.current } else { remaining(cluster) };
-        cluster.target.max(kept - removed)
-    };
-    clusters.iter().map(limit).collect()
+        let kept = if cluster.is_settling && !is_complete { cluster.current } else { cluster.remaining() };
+        limits.push(cluster.target.max(kept - removed));
+    }
+    limits
 }
 
 #[cfg(test)]

@@ -25,6 +25,8 @@ const SYSTEM_NAMESPACES: [&str; 3] = ["kube-system", "kube-public", "kube-node-l
 const ROOT_CERTIFICATES: &str = "kube-root-ca.crt";
 /// Label of a Secret that registers a member. The Secret contains the credentials for that cluster.
 const CLUSTER_SECRET_LABEL: &str = "signpost.dev/cluster";
+/// Maximum number of addresses, and of ports, that are read from the load balancer of one object.
+const MAX_BALANCER_ENTRIES: usize = 4;
 
 /// Parses an object of the federation API. Returns `None` for objects that are never copied to member clusters: those of
 /// Kubernetes and Helm, and all in `own_namespaces`.
@@ -37,26 +39,30 @@ pub fn read_federated<'a>(kind: Kind, object: impl IntoJson<'a>, own_namespaces:
     let metadata = object.get("metadata");
     let spec = object.get("spec");
     let annotations = metadata.get("annotations");
-    let finalizers = metadata.get("finalizers").as_array().unwrap_or_default();
-    let finalizers: Vec<String> = finalizers.iter().filter_map(|f| f.as_str().map(str::to_owned)).collect();
+    let finalizers: Vec<String> =
+        elements(metadata.get("finalizers")).filter_map(|finalizer| finalizer.as_str().map(str::to_owned)).collect();
     let is_deleted = !metadata.get("deletionTimestamp").is_null();
-    let needs_change = |name: &str| name == FINALIZER || is_deleted && CASCADE_FINALIZERS.contains(&name);
     let uid = text(metadata.get("uid"))?;
+
     let is_kept = annotations.get(PROPAGATE_ANNOTATION).as_str() == Some("false");
     let is_system = is_system_object(&key, &object, own_namespaces);
     let omission = omission(&key, &object);
     let is_copied = !is_system && omission.is_none();
+    // An omission is reported only to a user who has created the object and may expect a copy.
     let omission = omission.filter(|_| !is_system && !is_kept && ownership::is_from_user(&object));
     // The annotation of a Namespace such as kube-system applies to the omitted objects in it.
-    let is_needed = omission.is_some()
-        || kind == Kind::Namespace && is_kept && SYSTEM_NAMESPACES.contains(&&*key.name)
-        || finalizers.iter().any(|finalizer| needs_change(finalizer));
-    let placement = match is_copied {
-        true => read_placement(kind, annotations),
-        false if is_needed => Ok(Placement { is_local: true, ..Placement::default() }),
-        false => return None,
+    let is_kept_namespace = kind == Kind::Namespace && is_kept && SYSTEM_NAMESPACES.contains(&&*key.name);
+    let has_finalizer_to_remove =
+        finalizers.iter().any(|name| name == FINALIZER || is_deleted && CASCADE_FINALIZERS.contains(&name.as_str()));
+    let placement = if is_copied {
+        read_placement(kind, annotations)
+    } else if omission.is_some() || is_kept_namespace || has_finalizer_to_remove {
+        Ok(Placement { is_local: true, ..Placement::default() })
+    } else {
+        return None;
     };
-    let [dependencies, optional_dependencies] = dependencies(&key, &object);
+
+    let dependencies = Dependencies::read(&key, &object);
     let data = annotations.get(RECORDED_DATA_ANNOTATION).as_str().and_then(|text| serde_json::from_str(text).ok());
     let data = data.filter(|record: &DataRecord| *record.uid == *uid);
     Some(FederatedObject {
@@ -74,8 +80,8 @@ pub fn read_federated<'a>(kind: Kind, object: impl IntoJson<'a>, own_namespaces:
         replicas: kind.has_replicas().then(|| replicas(spec).unwrap_or(1)),
         pod_selector: kind.is_divisible().then(|| pod_selector(spec.get("selector"))),
         pod_labels: pod_labels(kind, &object),
-        dependencies,
-        optional_dependencies,
+        dependencies: dependencies.required,
+        optional_dependencies: dependencies.optional,
         accounts: accounts(&key, &object),
         min_replicas: kind.is_autoscaler().then(|| {
             let fields = ["minReplicas", "idleReplicaCount", "minReplicaCount"];
@@ -114,46 +120,68 @@ fn pod_labels(kind: Kind, object: &Json<'_>) -> ObjectLabels {
     texts(labels).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// Returns [`FederatedObject::dependencies`] and [`FederatedObject::optional_dependencies`].
-fn dependencies(key: &ObjectRef, object: &Json<'_>) -> [Vec<ObjectRef>; 2] {
-    let mut found = [Vec::new(), Vec::new()];
-    let spec = object.get("spec");
-    if let Some(path) = key.kind.pod_template_path() {
-        let pod = path.split('/').skip(1).fold(object, |value, field| value.get(field));
-        find_references(pod.get("spec"), &key.namespace, &mut found);
-    } else if key.kind.is_autoscaler() {
-        let [kind, name] = ["kind", "name"].map(|field| spec.get("scaleTargetRef").get(field).as_str());
-        // Only a ScaledObject may omit the kind.
-        let kind = Kind::KNOWN.into_iter().find(|known| known.name() == kind.unwrap_or("Deployment"));
-        found[0].extend(kind.zip(name).map(|(kind, name)| ObjectRef::new(kind, &key.namespace, name)));
-    } else if key.kind.is_webhook() {
-        found[0].extend(elements(object.get("webhooks")).filter_map(|webhook| {
-            let service = webhook.get("clientConfig").get("service");
-            Some(ObjectRef::new(Kind::Service, service.get("namespace").as_str()?, service.get("name").as_str()?))
-        }));
-    }
-    found
+/// Values of [`FederatedObject::dependencies`] and [`FederatedObject::optional_dependencies`].
+#[derive(Default)]
+struct Dependencies {
+    required: Vec<ObjectRef>,
+    optional: Vec<ObjectRef>,
 }
 
-/// Adds the required and the optional ConfigMaps, Secrets and claims of a pod to `found`. `value` is any part of its `spec`.
-fn find_references(value: &Json<'_>, namespace: &str, found: &mut [Vec<ObjectRef>; 2]) {
-    for element in elements(value) {
-        find_references(element, namespace, found);
+impl Dependencies {
+    fn read(key: &ObjectRef, object: &Json<'_>) -> Dependencies {
+        let mut dependencies = Dependencies::default();
+        if let Some(path) = key.kind.pod_template_path() {
+            let pod = path.split('/').skip(1).fold(object, |value, field| value.get(field));
+            dependencies.add_references(pod.get("spec"), &key.namespace);
+        } else if key.kind.is_autoscaler() {
+            dependencies.required = scale_target(object, &key.namespace).into_iter().collect();
+        } else if key.kind.is_webhook() {
+            dependencies.required = elements(object.get("webhooks")).filter_map(webhook_service).collect();
+        }
+        dependencies
     }
-    for (field, value) in value.as_object().into_iter().flat_map(ObjectAsVec::iter) {
-        let kind = match field {
-            "configMap" | "configMapRef" | "configMapKeyRef" => Kind::ConfigMap,
-            "secret" | "secretRef" | "secretKeyRef" => Kind::Secret,
-            "persistentVolumeClaim" => Kind::PersistentVolumeClaim,
-            _ => {
-                find_references(value, namespace, found);
-                continue;
+
+    /// Adds the ConfigMaps, Secrets and claims that `value` refers to. `value` is any part of a pod's `spec`.
+    fn add_references(&mut self, value: &Json<'_>, namespace: &str) {
+        for element in elements(value) {
+            self.add_references(element, namespace);
+        }
+        for (field, value) in value.as_object().into_iter().flat_map(ObjectAsVec::iter) {
+            match field {
+                "configMap" | "configMapRef" | "configMapKeyRef" => self.add(Kind::ConfigMap, value, namespace),
+                "secret" | "secretRef" | "secretKeyRef" => self.add(Kind::Secret, value, namespace),
+                "persistentVolumeClaim" => self.add(Kind::PersistentVolumeClaim, value, namespace),
+                _ => self.add_references(value, namespace),
             }
-        };
-        let name = ["name", "secretName", "claimName"].into_iter().find_map(|field| value.get(field).as_str());
-        let key = name.filter(|name| *name != ROOT_CERTIFICATES).map(|name| ObjectRef::new(kind, namespace, name));
-        found[usize::from(value.get("optional").as_bool() == Some(true))].extend(key);
+        }
     }
+
+    /// Adds the object that `reference` names, unless each cluster creates it by itself.
+    fn add(&mut self, kind: Kind, reference: &Json<'_>, namespace: &str) {
+        let name = ["name", "secretName", "claimName"].into_iter().find_map(|field| reference.get(field).as_str());
+        let Some(name) = name.filter(|name| *name != ROOT_CERTIFICATES) else { return };
+        let key = ObjectRef::new(kind, namespace, name);
+        if reference.get("optional").as_bool() == Some(true) {
+            self.optional.push(key);
+        } else {
+            self.required.push(key);
+        }
+    }
+}
+
+/// Returns the workload that an autoscaler scales, or `None` if its kind is not one of [`Kind::KNOWN`].
+fn scale_target(autoscaler: &Json<'_>, namespace: &str) -> Option<ObjectRef> {
+    let target = autoscaler.get("spec").get("scaleTargetRef");
+    // Only a ScaledObject may omit the kind.
+    let kind_name = target.get("kind").as_str().unwrap_or("Deployment");
+    let kind = Kind::KNOWN.into_iter().find(|kind| kind.name() == kind_name)?;
+    Some(ObjectRef::new(kind, namespace, target.get("name").as_str()?))
+}
+
+/// Returns the Service that a webhook calls, or `None` if it calls a URL.
+fn webhook_service(webhook: &Json<'_>) -> Option<ObjectRef> {
+    let service = webhook.get("clientConfig").get("service");
+    Some(ObjectRef::new(Kind::Service, service.get("namespace").as_str()?, service.get("name").as_str()?))
 }
 
 /// Returns [`FederatedObject::accounts`].
@@ -162,10 +190,15 @@ fn accounts(key: &ObjectRef, object: &Json<'_>) -> Vec<String> {
         let name = object.get("spec").get("template").get("spec").get("serviceAccountName").as_str();
         return vec![format!("{}/{}", key.namespace, name.unwrap_or("default"))];
     }
-    let subjects = elements(object.get("subjects")).filter(|_| key.kind.is_cluster_role_binding());
-    subjects
-        .filter_map(|one| Some(format!("{}/{}", one.get("namespace").as_str()?, one.get("name").as_str()?)))
-        .collect()
+    let mut accounts = Vec::new();
+    if key.kind.is_cluster_role_binding() {
+        for subject in elements(object.get("subjects")) {
+            let Some(namespace) = subject.get("namespace").as_str() else { continue };
+            let Some(name) = subject.get("name").as_str() else { continue };
+            accounts.push(format!("{namespace}/{name}"));
+        }
+    }
+    accounts
 }
 
 /// Returns the names and values of labels or annotations.
@@ -176,23 +209,24 @@ fn texts<'a>(map: &'a Json<'a>) -> impl Iterator<Item = (&'a str, &'a str)> {
 
 /// Formats a workload's `spec.selector` for the query parameter `labelSelector`, such as `app=cart,tier in (a,b)`.
 fn pod_selector(selector: &Json<'_>) -> String {
-    let text = |value: &Json<'_>| value.as_str().unwrap_or_default().to_owned();
     let labels = selector.get("matchLabels");
     let expressions = selector.get("matchExpressions");
+    // The selector of a ReplicationController is a plain map of labels.
     let labels = if labels.is_null() && expressions.is_null() { selector } else { labels };
-    let labels = labels.as_object().into_iter().flat_map(ObjectAsVec::iter);
-    let expressions = expressions.as_array().unwrap_or_default().iter().map(|expression| {
-        let key = text(expression.get("key"));
-        let values = expression.get("values").as_array().unwrap_or_default();
-        let values = values.iter().map(text).collect::<Vec<_>>().join(",");
-        match expression.get("operator").as_str() {
+
+    let mut requirements: Vec<String> = texts(labels).map(|(key, value)| format!("{key}={value}")).collect();
+    for expression in elements(expressions) {
+        let key = expression.get("key").as_str().unwrap_or_default();
+        let values = elements(expression.get("values")).map(|value| value.as_str().unwrap_or_default());
+        let values = values.collect::<Vec<_>>().join(",");
+        requirements.push(match expression.get("operator").as_str() {
             Some("In") => format!("{key} in ({values})"),
             Some("NotIn") => format!("{key} notin ({values})"),
             Some("DoesNotExist") => format!("!{key}"),
-            Some(_) | None => key,
-        }
-    });
-    labels.map(|(key, value)| format!("{key}={}", text(value))).chain(expressions).collect::<Vec<_>>().join(",")
+            Some(_) | None => key.to_owned(),
+        });
+    }
+    requirements.join(",")
 }
 
 /// Returns the reason why an object like this is never copied, if there is one.
@@ -208,12 +242,11 @@ fn omission(key: &ObjectRef, object: &Json<'_>) -> Option<&'static str> {
 
 /// Reports whether the object belongs to Kubernetes, Helm or Signpost, and so is never copied.
 fn is_system_object(key: &ObjectRef, object: &Json<'_>, own_namespaces: &[&str]) -> bool {
-    let is_system = |namespace: &str| SYSTEM_NAMESPACES.contains(&namespace) || own_namespaces.contains(&namespace);
     let is_rollout_history = object.get("metadata").get("labels").get(SOURCE_UID_ANNOTATION).is_string();
     own_namespaces.contains(&&*key.namespace)
         || is_rollout_history
         || match key.kind.group_and_name() {
-            ("", "Namespace") => is_system(&key.name),
+            ("", "Namespace") => SYSTEM_NAMESPACES.contains(&&*key.name) || own_namespaces.contains(&&*key.name),
             ("", "ConfigMap") => &*key.name == ROOT_CERTIFICATES,
             ("", "Secret") => {
                 object.get("type").as_str() == Some("helm.sh/release.v1")
@@ -284,15 +317,19 @@ fn read_mark(annotations: &Json<'_>) -> Option<Mark> {
 fn read_status(kind: Kind, object: &Json<'_>) -> MemberStatus {
     let status = object.get("status");
     let generation = object.get("metadata").get("generation");
-    let [replicas, updated_replicas, ready_replicas, available_replicas] = match kind {
+    let count_fields = match kind {
         Kind::DaemonSet => ["desiredNumberScheduled", "updatedNumberScheduled", "numberReady", "numberAvailable"],
         // They never replace pods after a change of their template.
         Kind::ReplicationController | Kind::ReplicaSet => {
             ["replicas", "replicas", "readyReplicas", "availableReplicas"]
         }
         _ => ["replicas", "updatedReplicas", "readyReplicas", "availableReplicas"],
-    }
-    .map(|field| count(status.get(field)).filter(|_| kind.is_workload()).unwrap_or_default());
+    };
+    let [replicas, updated_replicas, ready_replicas, available_replicas] = if kind.is_workload() {
+        count_fields.map(|field| count(status.get(field)).unwrap_or_default())
+    } else {
+        [0; 4]
+    };
     let addresses = status.get("loadBalancer").get("ingress").as_array().unwrap_or_default();
     MemberStatus {
         is_current: status.get("observedGeneration") == generation,
@@ -300,37 +337,52 @@ fn read_status(kind: Kind, object: &Json<'_>) -> MemberStatus {
         updated_replicas,
         ready_replicas,
         available_replicas,
-        text: (status.is_object() && kind.has_copied_status()).then(|| {
-            let mut status = Value::from(status);
-            let generation = Value::from(generation);
-            for_each_observed_generation(&mut status, &mut |observed| *observed = (*observed == generation).into());
-            status.to_string().into()
-        }),
-        has_address: addresses.iter().any(|a| a.get("ip").is_string() || a.get("hostname").is_string()),
+        text: (status.is_object() && kind.has_copied_status()).then(|| status_text(status, generation)),
+        has_address: addresses
+            .iter()
+            .any(|address| address.get("ip").is_string() || address.get("hostname").is_string()),
         balancers: if kind.has_balancer() { read_balancers(kind, object) } else { Vec::new() },
         failure: read_failure(status.get("conditions")),
     }
 }
 
+/// Returns [`MemberStatus::text`].
+fn status_text(status: &Json<'_>, generation: &Json<'_>) -> Arc<str> {
+    let mut status = Value::from(status);
+    let generation = Value::from(generation);
+    for_each_observed_generation(&mut status, &mut |observed| *observed = Value::Bool(*observed == generation));
+    status.to_string().into()
+}
+
 /// Returns [`MemberStatus::balancers`].
 fn read_balancers(kind: Kind, object: &Json<'_>) -> Vec<Balancer> {
-    /// Maximum number of addresses, and of ports, of one object.
-    const MAX: usize = 4;
     let spec = object.get("spec");
     let status = object.get("status");
-    let tcp_ports = |list: &Json<'_>| -> Vec<u16> {
-        let tcp = elements(list).filter(|port| !matches!(port.get("protocol").as_str(), Some("UDP" | "SCTP")));
-        tcp.filter_map(|port| port.get("port").as_u64()?.try_into().ok()).take(MAX).collect()
-    };
     let (addresses, ports) = match kind.name() {
         "Gateway" => (status.get("addresses"), tcp_ports(spec.get("listeners"))),
         "Ingress" => (status.get("loadBalancer").get("ingress"), vec![443, 80]),
         _ => (status.get("loadBalancer").get("ingress"), tcp_ports(spec.get("ports"))),
     };
-    let host = |address: &Json<'_>| ["ip", "hostname", "value"].into_iter().find_map(|field| text(address.get(field)));
     // Such a name of a Gateway would resolve to a Service in the cluster of the reader.
-    let hosts = elements(addresses).filter_map(host).filter(|host| !host.ends_with(".cluster.local"));
-    hosts.take(MAX).flat_map(|host| ports.iter().map(move |port| (host.clone(), *port))).collect()
+    let hosts = elements(addresses).filter_map(balancer_host).filter(|host| !host.ends_with(".cluster.local"));
+    let mut balancers = Vec::new();
+    for host in hosts.take(MAX_BALANCER_ENTRIES) {
+        for port in &ports {
+            balancers.push((host.clone(), *port));
+        }
+    }
+    balancers
+}
+
+/// Returns the numbers of the TCP ports in the ports of a Service or the listeners of a Gateway.
+fn tcp_ports(list: &Json<'_>) -> Vec<u16> {
+    let tcp = elements(list).filter(|port| !matches!(port.get("protocol").as_str(), Some("UDP" | "SCTP")));
+    tcp.filter_map(|port| port.get("port").as_u64()?.try_into().ok()).take(MAX_BALANCER_ENTRIES).collect()
+}
+
+/// Returns the IP address or host name in an address of a Service, Ingress or Gateway.
+fn balancer_host(address: &Json<'_>) -> Option<Arc<str>> {
+    ["ip", "hostname", "value"].into_iter().find_map(|field| text(address.get(field)))
 }
 
 /// Returns the elements of a list, and none for any other value.
@@ -344,13 +396,18 @@ pub fn for_each_observed_generation(status: &mut Value, action: &mut impl FnMut(
         Value::Object(fields) => {
             for (name, value) in fields {
                 // Some custom resources use this name for a string, which is copied as it is.
-                match name == "observedGeneration" && !value.is_string() {
-                    true => action(value),
-                    false => for_each_observed_generation(value, action),
+                if name == "observedGeneration" && !value.is_string() {
+                    action(value);
+                } else {
+                    for_each_observed_generation(value, action);
                 }
             }
         }
-        Value::Array(elements) => elements.iter_mut().for_each(|value| for_each_observed_generation(value, action)),
+        Value::Array(elements) => {
+            for element in elements {
+                for_each_observed_generation(element, action);
+            }
+        }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }
@@ -358,14 +415,15 @@ pub fn for_each_observed_generation(status: &mut Value, action: &mut impl FnMut(
 /// Returns the failure message from a workload's `status.conditions`, if any. `ProgressDeadlineExceeded` takes precedence
 /// over `ReplicaFailure`, because it is the error with which `kubectl rollout status` exits.
 fn read_failure(conditions: &Json<'_>) -> Option<Arc<str>> {
-    let conditions = conditions.as_array().unwrap_or_default();
-    let find = |name: &str, field: &'static str, value: &str| {
-        let has = |condition: &Json<'_>, field, value| condition.get(field).as_str() == Some(value);
-        conditions.iter().find(|condition| has(condition, "type", name) && has(condition, field, value))
-    };
-    let failure = find("Progressing", "reason", "ProgressDeadlineExceeded");
-    let failure = failure.or_else(|| find("ReplicaFailure", "status", "True"))?;
+    let failure = find_condition(conditions, "Progressing", "reason", "ProgressDeadlineExceeded")
+        .or_else(|| find_condition(conditions, "ReplicaFailure", "status", "True"))?;
     Some(failure.get("message").as_str().unwrap_or_default().into())
+}
+
+/// Returns the condition of the type `name` whose `field` has this `value`.
+fn find_condition<'a>(conditions: &'a Json<'a>, name: &str, field: &'static str, value: &str) -> Option<&'a Json<'a>> {
+    elements(conditions)
+        .find(|condition| condition.get("type").as_str() == Some(name) && condition.get(field).as_str() == Some(value))
 }
 
 fn replicas(spec: &Json<'_>) -> Option<u32> {

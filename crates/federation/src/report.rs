@@ -66,12 +66,15 @@ pub fn status_patch(
 
 /// Reports whether a merge patch changes `current`.
 fn is_change(current: &Value, patch: &Value) -> bool {
-    // The API omits these values.
-    let is_empty = |value: &Value| value.is_null() || *value == 0 || *value == json!([]);
     match patch {
         Value::Object(fields) => fields.iter().any(|(name, value)| is_change(&current[name.as_str()], value)),
         _ => current != patch && !(is_empty(current) && is_empty(patch)),
     }
+}
+
+/// Reports whether the API omits a field with this value.
+fn is_empty(value: &Value) -> bool {
+    value.is_null() || *value == 0 || *value == json!([])
 }
 
 /// Returns `status.loadBalancer.ingress`: the DNS name of the Service once one member has an address.
@@ -86,10 +89,10 @@ fn ingress(federated: &FederatedObject, clusters: &[&CopyReport], zone: &str) ->
     }
     let has_address = clusters.iter().filter_map(|report| report.object).any(|object| object.status.has_address);
     let had_address = !federated.status["loadBalancer"]["ingress"][0].is_null();
-    let may_exist = |report: &&CopyReport| {
+    let may_exist = clusters.iter().any(|report| {
         report.object.is_some() || matches!(report.state, PropagationState::Pending | PropagationState::Unreachable)
-    };
-    if has_address || had_address && (clusters.is_empty() || clusters.iter().any(may_exist)) {
+    });
+    if has_address || had_address && (clusters.is_empty() || may_exist) {
         let key = &federated.key;
         json!([{"hostname": format!("{}.{}.{zone}", key.name, key.namespace)}])
     } else {
@@ -103,12 +106,10 @@ fn ingress(federated: &FederatedObject, clusters: &[&CopyReport], zone: &str) ->
 /// An unreachable cluster only matters if it lacks the current template. Otherwise, each short interruption would
 /// cause two writes for every object of the federation.
 fn propagated(federated: &FederatedObject, clusters: &[&CopyReport]) -> Option<StatusCondition> {
-    let condition = |status, reason: &str, message| {
-        Some(StatusCondition { name: PROPAGATED, status, reason: reason.to_string(), message })
-    };
     if let Err(error) = &federated.placement {
-        return condition("False", "InvalidAnnotation", join([error.to_string()], ""));
+        return Some(StatusCondition::new(PROPAGATED, "False", "InvalidAnnotation", join([error.to_string()], "")));
     }
+
     let mut reasons = BTreeSet::new();
     let mut problems = Vec::new();
     let mut waiting = Vec::new();
@@ -128,14 +129,21 @@ fn propagated(federated: &FederatedObject, clusters: &[&CopyReport]) -> Option<S
             }
         }
     }
-    let reason = match reasons.len() {
-        0 if !waiting.is_empty() => return condition("Unknown", "RollingOut", join(waiting, "; ")),
-        0 if !problems.is_empty() => return condition("Unknown", "Unreachable", join(problems, "; ")),
-        0 if federated.is_deleted => return None,
-        0 if clusters.is_empty() => return condition("False", "NoClusters", "no cluster is selected".to_string()),
-        0 => return condition("True", "AllClusters", join(clusters.iter().map(|r| r.cluster.to_string()), ", ")),
-        1 => reasons.first().expect("the set has one element"),
-        _ => "SeveralProblems",
+
+    let (status, reason, message) = if reasons.len() > 1 {
+        ("False", "SeveralProblems", join(problems, "; "))
+    } else if let Some(&reason) = reasons.first() {
+        ("False", reason, join(problems, "; "))
+    } else if !waiting.is_empty() {
+        ("Unknown", "RollingOut", join(waiting, "; "))
+    } else if !problems.is_empty() {
+        ("Unknown", "Unreachable", join(problems, "; "))
+    } else if federated.is_deleted {
+        return None;
+    } else if clusters.is_empty() {
+        ("False", "NoClusters", "no cluster is selected".to_string())
+    } else {
+        ("True", "AllClusters", join(clusters.iter().map(|report| report.cluster.to_string()), ", "))
     };
-    condition("False", reason, join(problems, "; "))
+    Some(StatusCondition::new(PROPAGATED, status, reason, message))
 }

@@ -103,10 +103,15 @@ pub struct NamespaceContent {
 impl NamespaceContent {
     /// Returns the reason to keep the namespace, or `None` if its deletion loses nothing.
     pub fn reason_to_keep(&self) -> Option<String> {
-        let found = (!self.foreign.is_empty()).then(|| format!("it contains {}", self.foreign.join(", ")));
-        let gaps = (!self.gaps.is_empty())
-            .then(|| format!("it might contain objects that the federation did not create: {}", self.gaps.join(", ")));
-        found.into_iter().chain(gaps).reduce(|found, gaps| format!("{found}; {gaps}"))
+        let mut reasons = Vec::new();
+        if !self.foreign.is_empty() {
+            reasons.push(format!("it contains {}", self.foreign.join(", ")));
+        }
+        if !self.gaps.is_empty() {
+            let gaps = self.gaps.join(", ");
+            reasons.push(format!("it might contain objects that the federation did not create: {gaps}"));
+        }
+        (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 }
 
@@ -142,8 +147,9 @@ pub enum Failure {
 impl Failure {
     /// Reports whether the API server says that a field can never be changed.
     pub fn is_immutable(&self) -> bool {
+        let Failure::Rejected { reason: FailureReason::Invalid, message } = self else { return false };
         let phrases = ["immutable", "may not change once set", "updates to statefulset spec"];
-        matches!(self, Failure::Rejected { reason: FailureReason::Invalid, message } if phrases.iter().any(|one| message.contains(one)))
+        phrases.iter().any(|phrase| message.contains(phrase))
     }
 }
 

@@ -39,6 +39,13 @@ pub enum TemplateState {
     Refused,
 }
 
+impl RolloutCluster {
+    /// Returns the number of pods that are unavailable now.
+    fn missing(&self) -> u32 {
+        self.replicas.saturating_sub(self.available)
+    }
+}
+
 impl Budget {
     /// Reads the budget from a workload's `spec`, in which the API server has set the defaults. Returns `None` if a new
     /// template replaces no pods, only some of them (`partition`), or all at once.
@@ -49,27 +56,25 @@ impl Budget {
         if !kind.is_workload() || strategy.get("type").as_str() != Some("RollingUpdate") || is_held {
             return None;
         }
-        let number = |value: &Json<'_>| match value.as_str() {
-            Some(text) => text.trim_end_matches('%').parse::<u32>().ok(),
-            None => value.as_u64()?.try_into().ok(),
-        };
         let limit = limits.get("maxUnavailable");
         Some(Budget {
-            limit: number(limit).unwrap_or(1),
+            limit: read_number(limit).unwrap_or(1),
             is_percentage: limit.is_string(),
-            has_surge: number(limits.get("maxSurge")) > Some(0),
+            has_surge: read_number(limits.get("maxSurge")) > Some(0),
         })
     }
 
     /// Returns how many of `replicas` pods may be unavailable. The calculation is that of Kubernetes
     /// (pkg/controller/deployment/util, `ResolveFenceposts`).
     pub fn of(self, replicas: u32) -> u32 {
-        let limit = match self.is_percentage {
-            true => (u64::from(replicas) * u64::from(self.limit.min(100)) / 100) as u32,
-            false => self.limit,
+        let limit = if self.is_percentage {
+            (u64::from(replicas) * u64::from(self.limit.min(100)) / 100) as u32
+        } else {
+            self.limit
         };
         // Without an additional or a missing pod, no pod could be replaced.
-        limit.max(u32::from(!self.has_surge)).min(replicas)
+        let minimum = if self.has_surge { 0 } else { 1 };
+        limit.max(minimum).min(replicas)
     }
 
     /// Reports whether `clusters[index]`, which has an old template, may get the new one now.
@@ -77,33 +82,47 @@ impl Budget {
     /// The budget is given out in a fixed order, so two clusters never use the same part of it. Clusters with missing pods
     /// are first, because the new template may be their repair.
     pub fn allows(self, clusters: &[RolloutCluster], index: usize) -> bool {
-        let missing = |cluster: &RolloutCluster| cluster.replicas.saturating_sub(cluster.available);
-        let worst_case = |cluster: &RolloutCluster| u64::from(self.of(cluster.replicas).max(missing(cluster)));
-        let used = |cluster: &RolloutCluster| match cluster.is_rolling {
-            true => worst_case(cluster),
-            false => u64::from(missing(cluster)),
-        };
-        let budget = u64::from(self.of(clusters.iter().map(|one| one.replicas).fold(0, u32::saturating_add)));
-        let mut spent: u64 = clusters.iter().map(used).sum();
-        let mut is_under_way = clusters.iter().any(|one| one.template == TemplateState::New && used(one) > 0);
-        let is_waiting = |n: &usize| *n == index || clusters[*n].template == TemplateState::Old;
-        let mut waiting: Vec<usize> = (0..clusters.len()).filter(is_waiting).collect();
-        waiting.sort_by_key(|n| Reverse(used(&clusters[*n])));
-        for n in waiting {
-            let cluster = &clusters[n];
-            let cost = worst_case(cluster) - used(cluster);
-            let stops_no_pod = self.of(cluster.replicas) <= missing(cluster);
+        let replicas = clusters.iter().map(|cluster| cluster.replicas).fold(0, u32::saturating_add);
+        let budget = u64::from(self.of(replicas));
+        let mut spent: u64 = clusters.iter().map(|cluster| self.used(cluster)).sum();
+        let mut is_under_way =
+            clusters.iter().any(|cluster| cluster.template == TemplateState::New && self.used(cluster) > 0);
+
+        let mut waiting: Vec<(usize, &RolloutCluster)> = clusters.iter().enumerate().collect();
+        waiting.retain(|(position, cluster)| *position == index || cluster.template == TemplateState::Old);
+        waiting.sort_by_key(|(_, cluster)| Reverse(self.used(cluster)));
+        for (position, cluster) in waiting {
+            let cost = self.worst_case(cluster) - self.used(cluster);
+            let stops_no_pod = self.of(cluster.replicas) <= cluster.missing();
             // Pods that were missing before the rollout must not prevent its start.
             let is_allowed = stops_no_pod || spent + cost <= budget || !is_under_way;
-            if n == index {
+            if position == index {
                 return is_allowed || defect!(BudgetPerCluster);
             }
             if is_allowed {
                 spent += cost;
-                is_under_way |= worst_case(cluster) > 0;
+                is_under_way |= self.worst_case(cluster) > 0;
             }
         }
         unreachable!("the list contains `index`")
+    }
+
+    /// Returns the greatest number of pods that are unavailable in `cluster` during its rolling update.
+    fn worst_case(self, cluster: &RolloutCluster) -> u64 {
+        u64::from(self.of(cluster.replicas).max(cluster.missing()))
+    }
+
+    /// Returns the part of the budget that `cluster` uses now.
+    fn used(self, cluster: &RolloutCluster) -> u64 {
+        if cluster.is_rolling { self.worst_case(cluster) } else { u64::from(cluster.missing()) }
+    }
+}
+
+/// Returns the number in a value such as `2` or `"25%"`.
+fn read_number(value: &Json<'_>) -> Option<u32> {
+    match value.as_str() {
+        Some(text) => text.trim_end_matches('%').parse().ok(),
+        None => value.as_u64()?.try_into().ok(),
     }
 }
 

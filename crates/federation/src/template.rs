@@ -43,9 +43,10 @@ pub const REVISION_ANNOTATION: &str = "deployment.kubernetes.io/revision";
 const JOB_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller-uid"];
 /// Node label that no node has. An idle DaemonSet selects it.
 const IDLE_LABEL: &str = "signpost.dev/unused-cluster";
-/// JSON pointers to the minimum, and to the maximum, of a HorizontalPodAutoscaler and a ScaledObject.
-const AUTOSCALER_LIMITS: [[&str; 2]; 2] =
-    [["/spec/minReplicas", "/spec/minReplicaCount"], ["/spec/maxReplicas", "/spec/maxReplicaCount"]];
+/// JSON pointers to the minimum of a HorizontalPodAutoscaler and a ScaledObject.
+const AUTOSCALER_MINIMUMS: [&str; 2] = ["/spec/minReplicas", "/spec/minReplicaCount"];
+/// JSON pointers to the maximum of a HorizontalPodAutoscaler and a ScaledObject.
+const AUTOSCALER_MAXIMUMS: [&str; 2] = ["/spec/maxReplicas", "/spec/maxReplicaCount"];
 /// Annotation with which KEDA 2.13 and later leaves the replicas of a workload alone.
 const KEDA_PAUSED: &str = "autoscaling.keda.sh/paused";
 /// Labels that are not copied to members: the federation's own, and the one that API servers set on Namespaces.
@@ -90,15 +91,27 @@ pub struct Share {
     pub divides_maximum: bool,
 }
 
+impl Share {
+    /// Replaces the autoscaler's limit at the JSON pointer `path` by this part of it.
+    fn divide_limit(self, autoscaler: &mut Value, path: &str) {
+        let Some(limit) = autoscaler.pointer_mut(path) else { return };
+        let Some(total) = limit.as_u64().filter(|total| *total > 0) else { return };
+        let part = if self.index < self.count { total.saturating_sub(self.index).div_ceil(self.count) } else { 0 };
+        // An autoscaler cannot have the limit 0.
+        *limit = json!(part.max(1));
+    }
+}
+
 impl Difference {
     /// Reports whether the controller itself changes this field when a namespace moves.
     pub fn follows_placement(&self, kind: Kind) -> bool {
-        let has_label = |selector: &Value| !selector[IDLE_LABEL].is_null();
-        kind == Kind::CronJob && self.path == "/spec/suspend"
-            || kind.is_scaled_object() && self.path.ends_with("~1paused")
-            || kind.is_autoscaler() && AUTOSCALER_LIMITS.as_flattened().contains(&&*self.path)
-            || has_label(&self.desired)
-            || has_label(&self.actual)
+        let path = self.path.as_str();
+        let is_limit = AUTOSCALER_MINIMUMS.contains(&path) || AUTOSCALER_MAXIMUMS.contains(&path);
+        let has_idle_label = !self.desired[IDLE_LABEL].is_null() || !self.actual[IDLE_LABEL].is_null();
+        kind == Kind::CronJob && path == "/spec/suspend"
+            || kind.is_scaled_object() && path.ends_with("~1paused")
+            || kind.is_autoscaler() && is_limit
+            || has_idle_label
     }
 }
 
@@ -115,6 +128,7 @@ impl Template {
         for (field, value) in content_fields(kind, object) {
             content[field] = if (kind, field) == (Kind::Service, "spec") { service_spec(object) } else { value.into() };
         }
+
         remove_local_fields(kind, &mut content);
         prevent_deletions(kind, &mut content);
         if kind.is_scaled_object() {
@@ -123,7 +137,8 @@ impl Template {
         }
         remove_nulls_of(kind, &mut content);
         remove_overridden_variables(kind, &mut content);
-        // Has an effect only if a dependency enables the feature `preserve_order` of serde_json.
+
+        // The hash needs a fixed order. serde_json has one, unless a dependency enables its feature `preserve_order`.
         content.sort_all_objects();
         let text = content.to_string();
         let mut hash = short_hash(&text);
@@ -142,9 +157,9 @@ impl Template {
     /// Returns the names of a StatefulSet's claims up to their ordinal, such as `data-db-`.
     pub fn claim_prefixes(&self) -> Vec<String> {
         let content: Value = serde_json::from_str(&self.content).expect("Template::new has written the JSON");
-        let name = |object: &Value| object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        let set_name = object_name(&content);
         let claims = content["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten();
-        claims.map(|claim| format!("{}-{}-", name(claim), name(&content))).collect()
+        claims.map(|claim| format!("{}-{set_name}-", object_name(claim))).collect()
     }
 
     /// Reports whether a copy with this mark would replace its pods if it got this template.
@@ -166,16 +181,20 @@ impl Template {
         if let Some(replicas) = variant.replicas {
             fields(&mut object, "spec").insert("replicas".into(), replicas.into());
         }
+
         let metadata = fields(&mut object, "metadata");
         match precondition {
             // The API server rejects this version for all existing objects.
-            None => drop(metadata.insert("resourceVersion".into(), "1".into())),
+            None => {
+                metadata.insert("resourceVersion".into(), "1".into());
+            }
             Some(_) if defect!(NoPrecondition) => {}
             Some(precondition) => {
                 metadata.insert("uid".into(), (*precondition.uid).into());
                 metadata.insert("resourceVersion".into(), precondition.revision.to_string().into());
             }
         }
+
         fields(&mut object["metadata"], "labels").insert(FEDERATION_LABEL.into(), federation.into());
         let annotations = fields(&mut object["metadata"], "annotations");
         for (name, value) in PRUNING_ANNOTATIONS {
@@ -196,8 +215,10 @@ impl Template {
     /// Returns the fields that the template contains and that have another value in the member. Fields that only
     /// the member has are no differences, because it adds defaults and its own status.
     pub fn differences(&self, member: &MemberObject, variant: &Variant) -> Vec<Difference> {
+        // Most copies differ from the template only in their replicas. Their comparison copies no texts.
+        let is_plain = *variant == Variant { replicas: variant.replicas, ..Variant::default() };
         let varied;
-        let desired = if *variant == (Variant { replicas: variant.replicas, ..Variant::default() }) {
+        let desired = if is_plain {
             serde_json::from_str(&self.content).expect("Template::new has written the JSON")
         } else {
             varied = self.vary(variant, |_| Value::Null);
@@ -205,10 +226,14 @@ impl Template {
         };
         let actual = serde_json::from_str(&member.content).expect("read_member has written the JSON");
         let mut differences = compare::differences(self.kind, &desired, &actual);
-        let selector = || actual.get("spec").get("template").get("spec").get("nodeSelector");
-        if self.kind == Kind::DaemonSet && !variant.is_idle && !selector().get(IDLE_LABEL).is_null() {
-            let path = "/spec/template/spec/nodeSelector".to_owned();
-            differences.push(Difference { path, desired: Value::Null, actual: selector().into() });
+
+        // The template may have no `nodeSelector`, and then the comparison misses that of a copy that is still idle.
+        if self.kind == Kind::DaemonSet && !variant.is_idle {
+            let selector = actual.get("spec").get("template").get("spec").get("nodeSelector");
+            if !selector.get(IDLE_LABEL).is_null() {
+                let path = "/spec/template/spec/nodeSelector".to_owned();
+                differences.push(Difference { path, desired: Value::Null, actual: selector.into() });
+            }
         }
         differences
     }
@@ -222,43 +247,56 @@ impl Template {
                 *field = replace(yielded);
             }
         }
-        if let Some(Share { index, count, divides_maximum }) = variant.share {
-            for path in AUTOSCALER_LIMITS[..1 + usize::from(divides_maximum)].as_flattened() {
-                if let Some(limit) = content.pointer_mut(path)
-                    && let Some(total) = limit.as_u64().filter(|total| *total > 0)
-                {
-                    // An autoscaler cannot have the limit 0.
-                    *limit = json!(if index < count { total.saturating_sub(index).div_ceil(count).max(1) } else { 1 });
+        if let Some(share) = variant.share {
+            for path in AUTOSCALER_MINIMUMS {
+                share.divide_limit(&mut content, path);
+            }
+            if share.divides_maximum {
+                for path in AUTOSCALER_MAXIMUMS {
+                    share.divide_limit(&mut content, path);
                 }
             }
         }
-        if variant.is_idle && self.kind.is_scaled_object() {
-            fields(&mut content["metadata"], "annotations").insert(KEDA_PAUSED.into(), "true".into());
+        if variant.is_idle {
+            make_idle(self.kind, &mut content);
         }
-        if variant.is_idle && self.kind.is_webhook() {
-            for webhook in content.get_mut("webhooks").and_then(Value::as_array_mut).into_iter().flatten() {
-                webhook.as_object_mut().map(|webhook| webhook.insert("failurePolicy".into(), "Ignore".into()));
-            }
-        }
-        if variant.is_idle && self.kind == Kind::CronJob {
-            fields(&mut content, "spec").insert("suspend".into(), true.into());
-        }
-        if variant.is_idle
-            && self.kind == Kind::DaemonSet
-            && let Some(spec) = content.pointer_mut("/spec/template/spec").filter(|spec| spec.is_object())
-        {
-            spec["nodeSelector"] = json!({IDLE_LABEL: "true"});
-        }
-        if variant.omits_node_ports
-            && let Some(spec) = content.get_mut("spec").and_then(Value::as_object_mut)
-        {
-            spec.remove("healthCheckNodePort");
-            for port in spec.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
-                port.as_object_mut().map(|port| port.remove("nodePort"));
-            }
+        if variant.omits_node_ports {
+            remove_node_ports(&mut content);
         }
         content
     }
+}
+
+/// Applies [`Variant::is_idle`] to the content of a template.
+fn make_idle(kind: Kind, content: &mut Value) {
+    if kind.is_scaled_object() {
+        fields(&mut content["metadata"], "annotations").insert(KEDA_PAUSED.into(), "true".into());
+    } else if kind.is_webhook() {
+        let webhooks = content.get_mut("webhooks").and_then(Value::as_array_mut).into_iter().flatten();
+        for webhook in webhooks.filter_map(Value::as_object_mut) {
+            webhook.insert("failurePolicy".into(), "Ignore".into());
+        }
+    } else if kind == Kind::CronJob {
+        fields(content, "spec").insert("suspend".into(), true.into());
+    } else if kind == Kind::DaemonSet
+        && let Some(spec) = content.pointer_mut("/spec/template/spec").filter(|spec| spec.is_object())
+    {
+        spec["nodeSelector"] = json!({IDLE_LABEL: "true"});
+    }
+}
+
+/// Removes the fixed node ports of a Service, so that the member allocates free ones.
+fn remove_node_ports(service: &mut Value) {
+    let Some(spec) = service.get_mut("spec").and_then(Value::as_object_mut) else { return };
+    spec.remove("healthCheckNodePort");
+    let ports = spec.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten();
+    for port in ports.filter_map(Value::as_object_mut) {
+        port.remove("nodePort");
+    }
+}
+
+fn object_name(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
 /// Returns 64 bits of a hash in hexadecimal. They are enough, because a hash is only compared with those of earlier versions.
@@ -289,27 +327,29 @@ fn remove_local_fields(kind: Kind, content: &mut Value) {
     let is_token = content["type"] == "kubernetes.io/service-account-token";
     let is_aggregated = !content["aggregationRule"].is_null();
     let has_own_selector = content["spec"]["manualSelector"] == true;
-    let mut remove = |path: &str, names: &[&str]| {
-        if let Some(fields) = content.pointer_mut(path).and_then(Value::as_object_mut) {
-            fields.retain(|name, _| !names.contains(&name.as_str()));
-        }
-    };
     match kind.group_and_name() {
-        _ if kind.has_replicas() => remove("/spec", &["replicas"]),
+        _ if kind.has_replicas() => remove_fields(content, "/spec", &["replicas"]),
         ("batch", "Job") => {
             // A copy that expires would look like one that somebody has deleted. The federated Job expires instead.
-            remove("/spec", &["ttlSecondsAfterFinished"]);
+            remove_fields(content, "/spec", &["ttlSecondsAfterFinished"]);
             if !has_own_selector {
-                remove("/spec", &["selector"]);
-                remove("/metadata/labels", &JOB_LABELS);
-                remove("/spec/template/metadata/labels", &JOB_LABELS);
+                remove_fields(content, "/spec", &["selector"]);
+                remove_fields(content, "/metadata/labels", &JOB_LABELS);
+                remove_fields(content, "/spec/template/metadata/labels", &JOB_LABELS);
             }
         }
         // An API server derives them from its own PriorityClasses, and rejects other values.
-        ("", "Pod") => remove("/spec", &["priority", "preemptionPolicy"]),
-        ("", "Secret") if is_token => remove("", &["data"]),
-        ("rbac.authorization.k8s.io", "ClusterRole") if is_aggregated => remove("", &["rules"]),
+        ("", "Pod") => remove_fields(content, "/spec", &["priority", "preemptionPolicy"]),
+        ("", "Secret") if is_token => remove_fields(content, "", &["data"]),
+        ("rbac.authorization.k8s.io", "ClusterRole") if is_aggregated => remove_fields(content, "", &["rules"]),
         _ => {}
+    }
+}
+
+/// Removes the fields `names` from the object at the JSON pointer `path`, if there is one.
+fn remove_fields(content: &mut Value, path: &str, names: &[&str]) {
+    if let Some(fields) = content.pointer_mut(path).and_then(Value::as_object_mut) {
+        fields.retain(|name, _| !names.contains(&name.as_str()));
     }
 }
 
@@ -342,7 +382,7 @@ fn service_spec(object: &Json<'_>) -> Value {
         // `managedFields` contains compact JSON with sorted keys.
         let key = format!("k:{}", json!({"port": port["port"], "protocol": port["protocol"]}));
         if !ownership::has_user_set(object, &["f:ports", &key, "f:nodePort"]) {
-            port.as_object_mut().map(|port| port.remove("nodePort"));
+            remove_fields(port, "", &["nodePort"]);
         }
     }
     spec
@@ -374,11 +414,15 @@ fn remove_nulls(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             fields.retain(|_, value| !value.is_null());
-            fields.values_mut().for_each(remove_nulls);
+            for field in fields.values_mut() {
+                remove_nulls(field);
+            }
         }
         Value::Array(elements) => {
             elements.retain(|value| !value.is_null());
-            elements.iter_mut().for_each(remove_nulls);
+            for element in elements {
+                remove_nulls(element);
+            }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
@@ -391,6 +435,7 @@ fn remove_overridden_variables(kind: Kind, content: &mut Value) {
     for path in ["/spec/containers", "/spec/initContainers"] {
         for container in pod.pointer_mut(path).and_then(Value::as_array_mut).into_iter().flatten() {
             if let Some(variables) = container.get_mut("env").and_then(Value::as_array_mut) {
+                // `retain` keeps the first variable with each name, so the list is reversed for it.
                 let mut names = HashSet::new();
                 variables.reverse();
                 variables.retain(|variable| names.insert(variable["name"].clone()));

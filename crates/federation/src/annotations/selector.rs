@@ -56,10 +56,14 @@ impl ClusterSelector {
         if others.is_empty() {
             return Ok(ClusterSelector::Names(names.into_iter().map(str::to_owned).collect()));
         }
-        let requirements = others
-            .into_iter()
-            .map(|item| ClusterRequirement::parse(item).ok_or_else(|| format!("{} is invalid; {SYNTAX}", quote(item))));
-        let requirements = requirements.collect::<Result<Vec<_>, _>>()?;
+
+        let mut requirements = Vec::new();
+        for item in others {
+            match ClusterRequirement::parse(item) {
+                Some(requirement) => requirements.push(requirement),
+                None => return Err(format!("{} is invalid; {SYNTAX}", quote(item))),
+            }
+        }
         match names.first() {
             Some(name) => Err(format!(
                 "{} combines the cluster name {name} with label requirements; use only one of them. If {name} is a \
@@ -95,48 +99,67 @@ impl ClusterSelector {
 
 impl ClusterRequirement {
     fn parse(item: &str) -> Option<ClusterRequirement> {
-        let key = |text: &str| Some(text.trim()).filter(|key| is_label_key(key)).map(str::to_owned);
         if let Some(missing) = item.strip_prefix('!') {
-            return Some(ClusterRequirement::Missing(key(missing)?));
+            return Some(ClusterRequirement::Missing(parse_key(missing)?));
         }
+
+        // `key in (a, b)` or `key notin (a, b)`
         if let Some(list) = item.strip_suffix(')') {
             let (before, list) = list.split_once('(')?;
             let (name, operator) = before.trim_end().rsplit_once(char::is_whitespace)?;
-            let values = list.split(',').map(|value| Some(value.trim()).filter(|value| is_name(value)));
-            let values = values.map(|value| value.map(str::to_owned)).collect::<Option<Vec<_>>>()?;
+            let values: Vec<String> = list.split(',').map(|value| value.trim().to_owned()).collect();
+            if !values.iter().all(|value| is_name(value)) {
+                return None;
+            }
             return match operator {
-                "in" => Some(ClusterRequirement::In(key(name)?, values)),
-                "notin" => Some(ClusterRequirement::NotIn(key(name)?, values)),
+                "in" => Some(ClusterRequirement::In(parse_key(name)?, values)),
+                "notin" => Some(ClusterRequirement::NotIn(parse_key(name)?, values)),
                 _ => None,
             };
         }
+
         let Some((name, value)) = item.split_once('=') else {
-            return item.contains('/').then(|| key(item).map(ClusterRequirement::Exists))?;
+            // A key without a prefix is more likely a misspelt cluster name.
+            return if item.contains('/') { parse_key(item).map(ClusterRequirement::Exists) } else { None };
         };
+
+        // `key=value`, `key==value` or `key!=value`
         let value = value.strip_prefix('=').unwrap_or(value).trim();
         if !value.is_empty() && !is_name(value) {
             return None;
         }
         let values = vec![value.to_owned()];
         match name.strip_suffix('!') {
-            Some(name) => Some(ClusterRequirement::NotIn(key(name)?, values)),
-            None => Some(ClusterRequirement::In(key(name)?, values)),
+            Some(name) => Some(ClusterRequirement::NotIn(parse_key(name)?, values)),
+            None => Some(ClusterRequirement::In(parse_key(name)?, values)),
         }
     }
 }
 
+/// Returns the label key in `text` without the white space around it, or `None` if it is invalid.
+fn parse_key(text: &str) -> Option<String> {
+    let key = text.trim();
+    is_label_key(key).then(|| key.to_owned())
+}
+
 /// Splits a text at the commas outside parentheses.
 fn split_items(text: &str) -> Vec<&str> {
+    let mut items = Vec::new();
+    let mut start = 0;
     let mut is_in_list = false;
-    let items = text.split(|character| {
+    for (position, character) in text.char_indices() {
         match character {
             '(' => is_in_list = true,
             ')' => is_in_list = false,
+            ',' if !is_in_list => {
+                items.push(text[start..position].trim());
+                start = position + 1;
+            }
             _ => {}
         }
-        character == ',' && !is_in_list
-    });
-    items.map(str::trim).collect()
+    }
+    items.push(text[start..].trim());
+    items
 }
 
 /// Reports whether the text is a lower-case DNS label, as all cluster names are.

@@ -58,8 +58,8 @@ impl Spread {
         if text == "each" {
             return Ok(Spread { is_each: true, ..Spread::default() });
         }
-        let invalid = |error| format!("invalid JSON: {error}; expected `each` or {EXAMPLE}");
-        let value: Value = serde_json::from_str(text).map_err(invalid)?;
+        let value: Value = serde_json::from_str(text)
+            .map_err(|error| format!("invalid JSON: {error}; expected `each` or {EXAMPLE}"))?;
         let object =
             value.as_object().ok_or_else(|| format!("{} is not an object; expected {EXAMPLE}", show(&value)))?;
         let is_version_1 = object.contains_key("clusters") || object.contains_key("rebalance");
@@ -79,8 +79,10 @@ impl Spread {
                 _ => return Err(format!("unknown key {}; valid keys: clusters, rebalance", quote(key))),
             }
         }
-        let clusters = object.get("clusters").and_then(Value::as_object);
-        Spread::read(clusters.ok_or_else(|| format!("clusters is missing or not an object; expected {EXAMPLE}"))?, 0)
+        let Some(clusters) = object.get("clusters").and_then(Value::as_object) else {
+            return Err(format!("clusters is missing or not an object; expected {EXAMPLE}"));
+        };
+        Spread::read(clusters, 0)
     }
 
     fn read(clusters: &Map<String, Value>, default_weight: u32) -> Result<Spread, String> {
@@ -114,17 +116,11 @@ impl ClusterSpread {
         let object = value.as_object().ok_or_else(|| format!("{cluster} is {}; expected {EXAMPLE}", show(value)))?;
         let mut spread = default;
         for (key, value) in object {
-            let number = || {
-                let number = value.as_u64().and_then(|number| u32::try_from(number).ok());
-                number.filter(|number| *number <= MAX_NUMBER).ok_or_else(|| {
-                    format!("{key} of {cluster} is {}; expected a whole number from 0 to {MAX_NUMBER}", show(value))
-                })
-            };
             match key.as_str() {
-                "weight" => spread.weight = number()?,
-                "minReplicas" => spread.min_replicas = number()?,
+                "weight" => spread.weight = read_number(&cluster, key, value)?,
+                "minReplicas" => spread.min_replicas = read_number(&cluster, key, value)?,
                 "maxReplicas" if value.is_null() => spread.max_replicas = None,
-                "maxReplicas" => spread.max_replicas = Some(number()?),
+                "maxReplicas" => spread.max_replicas = Some(read_number(&cluster, key, value)?),
                 _ => {
                     let key = quote(key);
                     return Err(format!(
@@ -138,6 +134,16 @@ impl ClusterSpread {
                 Err(format!("minReplicas of {cluster} is {}, above its maxReplicas {max}", spread.min_replicas))
             }
             _ => Ok(spread),
+        }
+    }
+}
+
+/// Reads the `value` of a weight or limit. `cluster` and `key` name it in the error.
+fn read_number(cluster: &str, key: &str, value: &Value) -> Result<u32, String> {
+    match value.as_u64().and_then(|number| u32::try_from(number).ok()) {
+        Some(number) if number <= MAX_NUMBER => Ok(number),
+        Some(_) | None => {
+            Err(format!("{key} of {cluster} is {}; expected a whole number from 0 to {MAX_NUMBER}", show(value)))
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::queue::WorkQueue;
+use super::queue::{Priority, WorkQueue};
 use crate::federated::{FederatedObject, is_copy};
 use crate::model::{ClusterLabels, HashMap, Kind, MemberObject, ObjectRef, Revision, in_namespace};
 use crate::report::PropagationState;
@@ -145,6 +145,11 @@ impl MemberState {
         self.listed.contains(&kind) && self.listed.contains(&Kind::ConfigMap)
     }
 
+    /// Reports whether the cluster has neither listed nor refused this kind yet.
+    pub fn awaits_list(&self, kind: Kind) -> bool {
+        !self.is_listed(kind) && !self.refused.contains_key(&kind)
+    }
+
     /// Reports whether requests for this kind can be sent.
     pub fn is_available(&self, kind: Kind) -> bool {
         self.is_reachable && self.is_listed(kind) && !self.outdated.contains(&kind)
@@ -183,9 +188,22 @@ impl MemberState {
         self.objects.get(&federated.key).filter(|object| is_copy(object, federated))
     }
 
+    /// Reports whether the copy of `workload` has a ready pod that is not about to be removed.
+    pub fn has_ready_pod(&self, workload: &FederatedObject) -> bool {
+        self.copy_of(workload).is_some_and(MemberObject::has_ready_pod)
+    }
+
     /// Returns the objects in a namespace.
     pub fn objects_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a MemberObject> {
         self.listed.iter().flat_map(move |kind| in_namespace(&self.objects, *kind, namespace))
+    }
+
+    /// Queues the copy of a Namespace after an object in it is gone, which may unblock its deletion.
+    pub fn push_namespace(&mut self, namespace: &str) {
+        let key = ObjectRef::namespace(namespace);
+        if self.objects.contains_key(&key) {
+            self.queue.push(&key, Priority::Resync);
+        }
     }
 }
 
@@ -235,6 +253,19 @@ impl Progress {
                 Some(revert) => *revert = first,
                 None => self.reverts.push(first),
             }
+        }
+    }
+}
+
+impl PodCapacity {
+    /// Notes whether the workload has unready replicas now. Once all are ready and no limit is in effect, the state is reset.
+    pub fn update(&mut self, now: Timestamp, is_unready: bool) {
+        if is_unready {
+            self.unready_since = self.unready_since.or(Some(now));
+        } else if self.limit.is_none_or(|(_, end)| end <= now) {
+            *self = PodCapacity::default();
+        } else {
+            self.unready_since = None;
         }
     }
 }

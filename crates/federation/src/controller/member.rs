@@ -26,22 +26,24 @@ impl Controller {
         if *key == self.own_namespace_key {
             return self.own_namespace_step(cluster);
         }
+
         let federated = self.federated.get(key);
-        if let Some(federated) = federated.filter(|one| !one.is_deleted)
+        let existing = federated.filter(|federated| !federated.is_deleted);
+        if let Some(federated) = existing
             && let Some(step) = self.omission_step(federated).or_else(|| self.search_step(name, federated))
         {
             return step;
         }
         if let Some(refusal) = cluster.refused.get(&key.kind) {
-            let is_wanted =
-                |one: &FederatedObject| !one.is_deleted && self.assignment(one).is_ok_and(|a| a.contains(name));
-            return if federated.is_some_and(is_wanted) { refusal_step(key.kind, *refusal) } else { Step::Settled };
+            let is_wanted = existing.is_some_and(|federated| self.is_assigned(federated, name));
+            return if is_wanted { refusal_step(key.kind, *refusal) } else { Step::Settled };
         }
         // The federation API may have a new object that takes over the copy of a deleted one.
         let is_unknown = self.kinds.as_ref().is_some_and(|kinds| kinds.get(&key.kind) == Some(&false));
         if !cluster.is_listed(key.kind) || is_unknown {
             return Step::Wait;
         }
+
         let object = cluster.objects.get(key);
         let has_tombstone = self.matching_tombstone(name, object).is_some();
         match federated {
@@ -58,28 +60,12 @@ impl Controller {
             Some(_) if has_tombstone && defect!(TombstoneDeletesNewObject) => {
                 object.map_or(Step::Settled, |object| self.removal_step(now, name, cluster, object))
             }
-            Some(federated) => match self.assignment(federated) {
-                // An invalid annotation changes nothing.
-                Err(Unassigned::InvalidObject) => Step::Settled,
-                Err(Unassigned::InvalidNamespace) => {
-                    Step::problem("InvalidAnnotation", "the Namespace has an invalid annotation; see its conditions")
-                }
-                Err(Unassigned::NoServer) => Step::problem(
-                    "NoNamespace",
-                    "the namespace of the webhook's Service is not federated; name the clusters that run its server in \
-                     signpost.dev/clusters",
-                ),
-                Err(Unassigned::NoLayout) => Step::Wait,
+            Some(federated) => match &self.assignment(federated) {
                 Ok(assignment) => {
-                    let copy = MemberCopy {
-                        now,
-                        name,
-                        progress: cluster.progress.get(key),
-                        federated,
-                        assignment: &assignment,
-                    };
-                    self.copy_step(&copy, cluster)
+                    let progress = cluster.progress.get(key);
+                    self.copy_step(&MemberCopy { now, name, progress, federated, assignment }, cluster)
                 }
+                Err(reason) => unassigned_step(*reason),
             },
         }
     }
@@ -95,15 +81,12 @@ impl Controller {
         let has_tombstone = self.matching_tombstone(name, Some(object)).is_some();
         // A custom resource cannot be stopped, so one that has moved needs the attention of its user.
         let is_maintained = assignment.maintains(name) && !(federated.is_stateful && kind.is_custom());
-        // After the loss of the federation API, idle copies have the marks of earlier objects.
-        let is_inherited =
-            || object.mark.is_some() && self.adopts(federated) && !federated.is_stateful && !kind.runs_once();
         if has_tombstone && (!is_assigned || kind.runs_once()) {
             self.removal_step(now, name, cluster, object)
         } else if has_tombstone && kind == Kind::StatefulSet {
             // Unlike an update, the creation that follows can change immutable fields.
             Step::send(MemberRequest::Release { precondition: precondition(object), may_return: true })
-        } else if is_assigned || is_maintained && (is_copy(object, federated) || is_inherited()) {
+        } else if is_assigned || is_maintained && (is_copy(object, federated) || self.inherits(federated, object)) {
             self.update_step(copy, object)
         } else if is_copy(object, federated) {
             self.exclusion_step(copy, object)
@@ -112,14 +95,22 @@ impl Controller {
         }
     }
 
+    /// Reports whether `federated` takes over `object`, an idle copy of an earlier object with its name. Such copies remain
+    /// after the loss of the federation API.
+    fn inherits(&self, federated: &FederatedObject, object: &MemberObject) -> bool {
+        object.mark.is_some() && self.adopts(federated) && !federated.is_stateful && !federated.key.kind.runs_once()
+    }
+
     /// Returns the problem of an object that no member gets, although its user has not asked for that.
     pub(super) fn omission_step(&self, federated: &FederatedObject) -> Option<Step> {
         let key = &federated.key;
-        let is_kept = |one: &FederatedObject| one.placement.as_ref().is_ok_and(|placement| placement.is_local);
+        if federated.has_finalizer() {
+            return None;
+        }
+        // `signpost.dev/propagate: "false"` shows that the user expects no copy.
         let cause = match federated.omission {
-            _ if federated.has_finalizer() => return None,
-            Some(cause) if !self.federated.get(&ObjectRef::namespace(&key.namespace)).is_some_and(is_kept) => cause,
-            None if self.is_unlisted(key.kind) && !is_kept(federated) => {
+            Some(cause) if !self.namespace_of(key).is_some_and(FederatedObject::has_local_placement) => cause,
+            None if self.is_unlisted(key.kind) && !federated.has_local_placement() => {
                 &format!("{} is not listed in {CLUSTER_KINDS_ANNOTATION}", key.kind.qualified_plural())
             }
             Some(_) | None => return None,
@@ -130,9 +121,13 @@ impl Controller {
 
     /// Reports whether the object, or else its Namespace, has `signpost.dev/adopt: "true"`.
     pub(super) fn adopts(&self, federated: &FederatedObject) -> bool {
-        let value = |one: &FederatedObject| one.placement.as_ref().ok()?.adopt;
-        let inherited = || value(self.federated.get(&ObjectRef::namespace(&federated.key.namespace))?);
-        value(federated).or_else(inherited).unwrap_or_default()
+        let value = adopt_annotation(federated).or_else(|| adopt_annotation(self.namespace_of(&federated.key)?));
+        value.unwrap_or(false)
+    }
+
+    /// Returns the federated Namespace that contains the object `key`.
+    fn namespace_of(&self, key: &ObjectRef) -> Option<&FederatedObject> {
+        self.federated.get(&ObjectRef::namespace(&key.namespace))
     }
 
     /// Returns the step that deletes a member object, or stops managing it, after its federated object was deleted.
@@ -142,7 +137,7 @@ impl Controller {
         }
         let key = &object.key;
         let is_orphaned = match self.federated.get(key).filter(|federated| is_copy(object, federated)) {
-            Some(federated) => federated.is_orphaned || federated.finalizers.iter().any(|one| one == "orphan"),
+            Some(federated) => federated.is_orphaned || federated.has_orphan_finalizer(),
             None => self.matching_tombstone(name, Some(object)).is_some_and(|tombstone| tombstone.is_orphaned),
         };
         let is_adopted = object.mark.as_ref().is_none_or(|mark| mark.is_adopted);
@@ -159,38 +154,42 @@ impl Controller {
 
     /// Returns the step that deletes a member's Namespace, provided that it contains only objects of the federation.
     fn namespace_removal_step(&self, now: Timestamp, name: &str, cluster: &MemberState, object: &MemberObject) -> Step {
-        let keep = |reason| Step::Send {
-            request: MemberRequest::Release { precondition: precondition(object), may_return: false },
-            reverts: Vec::new(),
-            reason_to_keep: Some(reason),
-        };
         let mut kinds = self.watched.iter().copied().filter(|kind| kind.resource().is_namespaced);
         if let Some(kind) = kinds.find(|kind| !cluster.is_listed(*kind)) {
             // The Namespace may contain objects of this kind, perhaps because the list is forbidden.
             let is_late = cluster.unavailable_since(kind).is_some_and(|since| now >= since + self.settings.dead_after);
-            let reason = || {
-                format!("it might contain objects that the federation did not create: cannot list {}", kind.plural())
-            };
-            return if is_late { keep(reason()) } else { Step::Wait };
+            if !is_late {
+                return Step::Wait;
+            }
+            let plural = kind.plural();
+            let reason = format!("it might contain objects that the federation did not create: cannot list {plural}");
+            return keep_step(object, reason);
         }
-        let mut contained = cluster.objects_in(&object.key.name).peekable();
-        if contained.peek().is_some() {
-            // Objects that are being deleted disappear soon. Others would be lost with the Namespace.
-            let is_orphan = |object: &&MemberObject| {
-                let is_known = self.federated.contains_key(&object.key) || self.is_withdrawn(object.key.kind);
-                !is_known && !object.is_deleted && self.matching_tombstone(name, Some(object)).is_none()
-            };
-            return contained.find(is_orphan).map_or(Step::Wait, |orphan| {
-                keep(format!(
-                    "it contains {}, a copy of an object that no longer exists in the federation API",
-                    orphan.key
-                ))
-            });
+
+        // Copies that are being deleted disappear soon. Orphans would be lost with the Namespace.
+        let namespace = &object.key.name;
+        if let Some(orphan) = cluster.objects_in(namespace).find(|copy| self.is_orphan(name, copy)) {
+            let reason =
+                format!("it contains {}, a copy of an object that no longer exists in the federation API", orphan.key);
+            return keep_step(object, reason);
         }
-        match cluster.progress.get(&object.key).and_then(|progress| progress.content.as_ref()) {
-            None => Step::send(MemberRequest::FindForeignObjects),
-            Some(content) => content.reason_to_keep().map_or_else(|| Step::send(delete(object)), keep),
+        if cluster.objects_in(namespace).next().is_some() {
+            return Step::Wait;
         }
+
+        let Some(content) = cluster.progress.get(&object.key).and_then(|progress| progress.content.as_ref()) else {
+            return Step::send(MemberRequest::FindForeignObjects);
+        };
+        match content.reason_to_keep() {
+            Some(reason) => keep_step(object, reason),
+            None => Step::send(delete(object)),
+        }
+    }
+
+    /// Reports whether `copy` in the member `name` has no federated object, and nothing is going to delete it.
+    fn is_orphan(&self, name: &str, copy: &MemberObject) -> bool {
+        let is_known = self.federated.contains_key(&copy.key) || self.is_withdrawn(copy.key.kind);
+        !is_known && !copy.is_deleted && self.matching_tombstone(name, Some(copy)).is_none()
     }
 
     /// Returns the step that brings `object`, which has the name of `copy`, up to date.
@@ -207,6 +206,8 @@ impl Controller {
         if let Some(step) = self.delay_step(copy, object, new_replicas) {
             return step;
         }
+
+        // Changes by admission control are no differences. Yielded fields keep the value that they have in the member.
         let replicas = new_replicas.or(object.replicas);
         let mut variant = self.variant(copy, replicas);
         let mut differences = federated.template.differences(object, &variant);
@@ -214,15 +215,13 @@ impl Controller {
             differences.push(replicas_difference(replicas, object));
         }
         differences.retain(|difference| !progress.is_some_and(|progress| progress.admitted.contains(difference)));
-        let is_yielded = |difference: &Difference| progress.is_some_and(|p| p.has_yielded(difference));
-        let (yielded, differences): (Vec<_>, Vec<_>) = differences.into_iter().partition(is_yielded);
+        let (yielded, differences): (Vec<_>, Vec<_>) = differences
+            .into_iter()
+            .partition(|difference| progress.is_some_and(|progress| progress.has_yielded(difference)));
         if current_mark.is_some() && differences.is_empty() {
-            return yielded.first().map_or(Step::Settled, |first| {
-                let fields = if yielded.len() == 1 { "this field" } else { "this field and others" };
-                let changed = format!("somebody in the cluster has changed {} {MAX_REVERTS} times", first.path);
-                Step::problem("Conflict", format!("{changed}; the federation stops reverting {fields}"))
-            });
+            return conflict_step(&yielded);
         }
+
         if yielded.iter().any(|difference| difference.path == REPLICAS_PATH) {
             variant.replicas = object.replicas;
         }
@@ -233,15 +232,20 @@ impl Controller {
             None => self.mark(copy, object.mark.as_ref().is_none_or(|mark| mark.is_adopted)),
         };
         // An autoscaler's 0 is recognised by having no owner, so the controller must not apply it.
-        variant.replicas.take_if(|count| *count == 0 && object.is_autoscaled && new_replicas.is_none());
+        if variant.replicas == Some(0) && object.is_autoscaled && new_replicas.is_none() {
+            variant.replicas = None;
+        }
         let federation = &self.settings.federation;
         let object_to_apply = federated.template.render(federation, &mark, &variant, Some(&precondition(object)));
+
+        // If the copy has an older template, its differences are not the work of somebody in the member.
+        let mut reverts = if current_mark.is_some() { differences } else { Vec::new() };
         // The controller itself changes the replicas, and stops and starts idle copies.
-        let is_revert = |difference: &Difference| match difference.path.as_str() {
+        reverts.retain(|difference| match difference.path.as_str() {
             REPLICAS_PATH => progress.is_some_and(|progress| progress.written_replicas == replicas),
             _ => !difference.follows_placement(federated.key.kind),
-        };
-        let reverts = differences.into_iter().filter(|one| current_mark.is_some() && is_revert(one)).collect();
+        });
+        // The copy of an earlier Job or Pod may have ended. An adoption then replaces it.
         let is_other_run = federated.key.kind.runs_once() && own_mark.is_none() && !federated.has_started();
         let request = if is_other_run || progress.is_some_and(|progress| progress.needs_ownership) {
             MemberRequest::Adopt { object: object_to_apply }
@@ -262,11 +266,10 @@ impl Controller {
             return Some(Step::Wait);
         }
         // A DaemonSet may serve the other pods, so it stops last.
-        let is_running = |one| cluster.copy_of(one).is_some_and(MemberObject::has_ready_pod);
         if is_idle
             && kind == Kind::DaemonSet
             && !assignment.spare.is_empty()
-            && self.workloads_in(&federated.key.namespace).any(is_running)
+            && self.workloads_in(&federated.key.namespace).any(|workload| cluster.has_ready_pod(workload))
         {
             return Some(Step::Blocked(PropagationState::Waiting));
         }
@@ -276,17 +279,24 @@ impl Controller {
         {
             return Some(step);
         }
+
+        // New pods need their dependencies, and the replacement of pods needs its turn in the rollout.
         let own_mark = object.mark.as_ref().filter(|_| is_copy(object, federated));
         let replaces_pods = own_mark.is_some_and(|mark| federated.template.replaces_pods(mark));
         let has_new_pods = replaces_pods
             || own_mark.is_none_or(|mark| kind == Kind::CronJob && mark.template_hash != federated.template.hash);
         let runs_pods = replicas.or(object.replicas).map_or(!is_idle, |count| count > 0);
-        let delay = (has_new_pods && runs_pods).then(|| self.dependency_step(copy)).flatten();
-        let awaits_rollout = || replaces_pods && !self.may_replace_pods(federated, name);
-        let delay = delay.or_else(|| awaits_rollout().then_some(Step::Blocked(PropagationState::Waiting)));
+        let mut delay = if has_new_pods && runs_pods { self.dependency_step(copy) } else { None };
+        if delay.is_none() && replaces_pods && !self.may_replace_pods(federated, name) {
+            delay = Some(Step::Blocked(PropagationState::Waiting));
+        }
+
         // A StatefulSet must stop even if the member refuses its template.
         let scales_first = delay.is_some() || object.is_autoscaled || is_idle && federated.is_stateful;
-        scaling_step(copy, object, replicas.filter(|_| scales_first)).or(delay)
+        if scales_first && let Some(step) = scaling_step(copy, object, replicas) {
+            return Some(step);
+        }
+        delay
     }
 
     /// Returns the step for an `object` that has the name of `copy`, but that the controller must not change.
@@ -303,14 +313,17 @@ impl Controller {
         }
         let Some(mark) = object.mark.as_ref().filter(|_| is_copy(object, federated)) else {
             let is_earlier = self.matching_tombstone(copy.name, Some(object)).is_some();
+            if is_earlier || self.adopts(federated) || defect!(ForeignObjectTaken) {
+                return None;
+            }
             let reason = match &object.mark {
-                _ if is_earlier || self.adopts(federated) || defect!(ForeignObjectTaken) => return None,
                 Some(mark) => format!("was created for an earlier object with UID {}", mark.source_uid),
                 None => "has lost the annotations of the federation".to_owned(),
             };
             let message = format!("the object {reason}; to take it over, set signpost.dev/adopt: \"true\"");
             return Some(Step::problem("AlreadyExists", message));
         };
+
         let is_newer = mark.source_revision > self.guard.stamp(federated.revision);
         let message = "the copy in the cluster is newer than the object in the federation API; to overwrite it, change the \
                        federated object";
@@ -335,6 +348,7 @@ impl Controller {
             let message = format!("somebody in the cluster has deleted the object {MAX_REVERTS} times");
             return Step::problem("Conflict", message);
         }
+
         let exists =
             progress.is_some_and(|progress| progress.exists) || federated.key == ObjectRef::namespace("default");
         if exists && federated.key.kind == Kind::Namespace && !self.adopts(federated) {
@@ -344,7 +358,8 @@ impl Controller {
         let is_adopted = exists && (self.adopts(federated) || defect!(ForeignObjectTaken));
         let mark = self.mark(copy, is_adopted);
         // An adoption keeps the replicas of a workload. Afterwards, `new_replicas` decides as for any other copy.
-        let variant = self.variant(copy, self.replicas_for(copy).filter(|_| !is_adopted));
+        let replicas = if is_adopted { None } else { self.replicas_for(copy) };
+        let variant = self.variant(copy, replicas);
         let object = federated.template.render(&self.settings.federation, &mark, &variant, None);
         Step::send(if is_adopted { MemberRequest::Adopt { object } } else { MemberRequest::Create { object } })
     }
@@ -353,15 +368,20 @@ impl Controller {
     /// delete the copy. It only stops the copy's pods, and then reports `NotSelected`.
     fn exclusion_step(&self, copy: &MemberCopy, object: &MemberObject) -> Step {
         let MemberCopy { federated, assignment, .. } = *copy;
-        if let Some(step) = scaling_step(copy, object, self.new_replicas(copy, object).filter(|_| !object.is_deleted)) {
+        if !object.is_deleted
+            && let Some(step) = scaling_step(copy, object, self.new_replicas(copy, object))
+        {
             return step;
         }
-        // Without any selected cluster, the annotations probably contain a mistake.
+
+        // These kinds stop by a change of their content. A StatefulSet that deletes its claims needs one before it can stop.
         let kind = federated.key.kind;
-        if (matches!(kind, Kind::CronJob | Kind::DaemonSet)
+        let needs_update = matches!(kind, Kind::CronJob | Kind::DaemonSet)
             || kind.is_webhook()
             || kind.is_scaled_object()
-            || kind == Kind::StatefulSet && object.deletes_claims)
+            || kind == Kind::StatefulSet && object.deletes_claims;
+        // Without any selected cluster, the annotations probably contain a mistake.
+        if needs_update
             && !assignment.clusters.is_empty()
             && let step @ Step::Send { .. } = self.update_step(copy, object)
         {
@@ -442,6 +462,45 @@ impl Controller {
     }
 }
 
+/// Returns the value of `signpost.dev/adopt` on the object itself.
+fn adopt_annotation(federated: &FederatedObject) -> Option<bool> {
+    federated.placement.as_ref().ok()?.adopt
+}
+
+/// Returns the step for an object whose clusters are unknown.
+fn unassigned_step(reason: Unassigned) -> Step {
+    match reason {
+        // An invalid annotation changes nothing.
+        Unassigned::InvalidObject => Step::Settled,
+        Unassigned::InvalidNamespace => {
+            Step::problem("InvalidAnnotation", "the Namespace has an invalid annotation; see its conditions")
+        }
+        Unassigned::NoServer => Step::problem(
+            "NoNamespace",
+            "the namespace of the webhook's Service is not federated; name the clusters that run its server in \
+             signpost.dev/clusters",
+        ),
+        Unassigned::NoLayout => Step::Wait,
+    }
+}
+
+/// Returns the step that releases a member's Namespace instead of deleting it. Users read `reason` in an Event.
+fn keep_step(namespace: &MemberObject, reason: String) -> Step {
+    Step::Send {
+        request: MemberRequest::Release { precondition: precondition(namespace), may_return: false },
+        reverts: Vec::new(),
+        reason_to_keep: Some(reason),
+    }
+}
+
+/// Returns the step for a copy that is up to date except for the `yielded` fields. Without any, it is settled.
+fn conflict_step(yielded: &[Difference]) -> Step {
+    let Some(first) = yielded.first() else { return Step::Settled };
+    let fields = if yielded.len() == 1 { "this field" } else { "this field and others" };
+    let changed = format!("somebody in the cluster has changed {} {MAX_REVERTS} times", first.path);
+    Step::problem("Conflict", format!("{changed}; the federation stops reverting {fields}"))
+}
+
 /// Returns the step for an object that belongs into a cluster which does not list its kind.
 fn refusal_step(kind: Kind, refusal: Refusal) -> Step {
     match refusal {
@@ -461,15 +520,26 @@ fn refusal_step(kind: Kind, refusal: Refusal) -> Step {
 
 /// Returns the step that changes only the replicas of `object` or takes them from an autoscaler, or `None` if they stay.
 fn scaling_step(copy: &MemberCopy, object: &MemberObject, replicas: Option<u32>) -> Option<Step> {
-    let is_needed = |count: &u32| replicas != object.replicas || object.is_autoscaled && *count > 0;
-    let count = replicas.filter(is_needed)?;
-    let progress = copy.progress;
+    let count = replicas?;
+    let takes_from_autoscaler = object.is_autoscaled && count > 0;
+    if replicas == object.replicas && !takes_from_autoscaler {
+        return None;
+    }
+
     let difference = replicas_difference(replicas, object);
-    let is_accepted = progress.is_some_and(|one| one.has_yielded(&difference) || one.admitted.contains(&difference));
-    let replicas = (!is_accepted).then_some(count)?;
-    let is_revert = progress.is_some_and(|progress| progress.written_replicas == Some(replicas));
-    let request = MemberRequest::Scale { precondition: precondition(object), replicas, source: copy.source_replicas() };
-    Some(Step::Send { request, reverts: Vec::from_iter(is_revert.then_some(difference)), reason_to_keep: None })
+    let mut reverts = Vec::new();
+    if let Some(progress) = copy.progress {
+        if progress.has_yielded(&difference) || progress.admitted.contains(&difference) {
+            return None;
+        }
+        // The controller has written this number before, so somebody in the member has changed it.
+        if progress.written_replicas == replicas {
+            reverts.push(difference);
+        }
+    }
+    let source = copy.source_replicas();
+    let request = MemberRequest::Scale { precondition: precondition(object), replicas: count, source };
+    Some(Step::Send { request, reverts, reason_to_keep: None })
 }
 
 pub fn replicas_difference(desired: Option<u32>, object: &MemberObject) -> Difference {

@@ -52,8 +52,8 @@ impl WorkQueue {
 
     /// Queues the delayed objects whose time has come.
     pub fn wake(&mut self, now: Timestamp) {
-        while let Some((at, key)) = self.delayed.first().cloned().filter(|(at, _)| *at <= now) {
-            self.delayed.remove(&(at, key.clone()));
+        while self.delayed.first().is_some_and(|(at, _)| *at <= now) {
+            let (_, key) = self.delayed.pop_first().expect("the set has a first element");
             self.push(&key, Priority::Resync);
         }
     }

@@ -26,25 +26,32 @@ pub fn tombstone_name(cluster: &str, uid: &str) -> String {
 
 /// Parses the ConfigMap that stores the resourceVersion of the latest deletion of any federated object; else `None`.
 pub fn read_record(record: &Value) -> Option<Revision> {
-    (record["metadata"]["labels"][RECORD_LABEL] == "revision").then_some(())?;
+    if record["metadata"]["labels"][RECORD_LABEL] != "revision" {
+        return None;
+    }
     record["data"]["revision"].as_str()?.parse().ok()
 }
 
 /// Parses the ConfigMap that records a deletion that a cluster missed. Returns `None` for other or damaged objects.
 pub fn read_tombstone(record: &Value) -> Option<Tombstone> {
-    record["metadata"]["labels"][RECORD_LABEL].as_str()?;
-    let text = |key: &str| record["data"][key].as_str();
-    let namespace = text("namespace").unwrap_or_default();
+    if !record["metadata"]["labels"][RECORD_LABEL].is_string() {
+        return None;
+    }
+    let data = &record["data"];
+    let namespace = data["namespace"].as_str().unwrap_or_default();
     let kind = Kind::of(Resource {
-        api_version: text("apiVersion")?,
-        name: text("kind")?,
-        plural: text("plural")?,
+        api_version: data["apiVersion"].as_str()?,
+        name: data["kind"].as_str()?,
+        plural: data["plural"].as_str()?,
         is_namespaced: !namespace.is_empty(),
-        has_status: text("hasStatus") == Some("true"),
+        has_status: data["hasStatus"] == "true",
     })?;
-    let key = ObjectRef::new(kind, namespace, text("name")?);
-    let is_orphaned = text("orphan") == Some("true");
-    Some(Tombstone { cluster: text("cluster")?.into(), key, uid: text("uid")?.into(), is_orphaned })
+    Some(Tombstone {
+        cluster: data["cluster"].as_str()?.into(),
+        key: ObjectRef::new(kind, namespace, data["name"].as_str()?),
+        uid: data["uid"].as_str()?.into(),
+        is_orphaned: data["orphan"] == "true",
+    })
 }
 
 /// Returns the federation API's resourceVersion that the controller stored in this member cluster's object; 0 if absent.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{LayoutCluster, Limit, NamespaceLayout, placement};
+use super::{LayoutCluster, Limit, NamespaceLayout, WidthLimit, placement};
 use crate::annotations::{OnClusterLoss, Placement};
 use crate::federated::FederatedObject;
 use crate::model::{Kind, ObjectRef};
@@ -58,44 +58,45 @@ pub enum Obstacle {
 }
 
 /// Returns [`NamespaceLayout::obstacle`]. `limits` are the objects that limit the width.
-pub(super) fn obstacle<'a>(
+pub(super) fn obstacle(
     namespace: &ObjectRef,
     defaults: &Placement,
     objects: &[&FederatedObject],
-    mut limits: impl Iterator<Item = (&'a ObjectRef, &'a Limit)>,
+    limits: &[WidthLimit],
 ) -> Option<(ObjectRef, Obstacle)> {
-    let stays = |placement: &Placement| placement.on_cluster_loss.is_some_and(|one| one != OnClusterLoss::Replace);
     if let Some(object) = objects.iter().find(|object| object.is_stateful && !defect!(ClaimsMoved)) {
         return Some((object.key.clone(), Obstacle::Data));
     }
-    let mut workloads = objects.iter().filter(|one| one.key.kind.is_workload() && !placement(one).is_explicit());
-    let kept = workloads.find(|one| stays(placement(one))).map(|one| &one.key);
-    if let Some(key) = kept.or(stays(defaults).then_some(namespace)) {
-        return Some((key.clone(), Obstacle::Policy));
+    let mut workloads =
+        objects.iter().filter(|object| object.key.kind.is_workload() && !placement(object).is_explicit());
+    if let Some(workload) = workloads.find(|workload| forbids_replacement(placement(workload))) {
+        return Some((workload.key.clone(), Obstacle::Policy));
     }
-    limits.find_map(|(key, limit)| match limit {
-        Limit::Dependency(missing) => Some((key.clone(), Obstacle::Dependency(missing.clone()))),
-        Limit::Replicas if key.kind == Kind::Pod => Some((key.clone(), Obstacle::BarePod)),
+    if forbids_replacement(defaults) {
+        return Some((namespace.clone(), Obstacle::Policy));
+    }
+    limits.iter().find_map(|limit| match &limit.reason {
+        Limit::Dependency(missing) => Some((limit.object.clone(), Obstacle::Dependency(missing.clone()))),
+        Limit::Replicas if limit.object.kind == Kind::Pod => Some((limit.object.clone(), Obstacle::BarePod)),
         Limit::Replicas | Limit::Data => None,
     })
+}
+
+/// Reports whether `signpost.dev/on-cluster-loss` is set to a value other than `replace`.
+fn forbids_replacement(placement: &Placement) -> bool {
+    placement.on_cluster_loss.is_some_and(|policy| policy != OnClusterLoss::Replace)
 }
 
 impl NamespaceLayout {
     /// Returns [`NamespaceLayout::survival`].
     pub(super) fn find_survival(&self, objects: &[&FederatedObject], clusters: &[LayoutCluster]) -> Option<Survival> {
-        let running = objects.iter().filter(|one| match one.key.kind {
-            Kind::CronJob => true,
-            Kind::Pod => !one.pod_labels.is_empty(),
-            kind => {
-                one.is_stateful
-                    || kind.is_workload() && (one.replicas != Some(0) || self.autoscaled.contains_key(&one.key))
-            }
-        });
+        let running = objects.iter().filter(|object| self.is_running(object));
         let (cron_jobs, others): (Vec<_>, Vec<_>) = running
             .map(|object| (&object.key, self.survival_of(object, clusters)))
             .partition(|(key, result)| key.kind == Kind::CronJob && result.is_err());
         // An application keeps serving without its CronJobs.
         let decisive = if others.is_empty() { &cron_jobs } else { &others };
+        // An obstacle becomes `None`, which is less than any `Survives`.
         let (_, worst) = decisive.iter().min_by_key(|(_, result)| result.as_ref().ok())?;
         Some(Survival {
             survives: worst.clone().unwrap_or(Survives::No),
@@ -104,35 +105,65 @@ impl NamespaceLayout {
         })
     }
 
+    /// Reports whether the loss of a cluster matters for `object`, because it keeps pods running or has data.
+    fn is_running(&self, object: &FederatedObject) -> bool {
+        match object.key.kind {
+            Kind::CronJob => true,
+            Kind::Pod => !object.pod_labels.is_empty(),
+            kind if kind.is_workload() && !object.is_stateful => {
+                object.replicas != Some(0) || self.autoscaled.contains_key(&object.key)
+            }
+            _ => object.is_stateful,
+        }
+    }
+
+    /// Returns how `object` survives the loss of a cluster, or else the object that prevents this and the reason.
     fn survival_of(
         &self,
         object: &FederatedObject,
         clusters: &[LayoutCluster],
     ) -> Result<Survives, (ObjectRef, Obstacle)> {
-        let kind = object.key.kind;
+        let key = &object.key;
         let assignment = self.assign(object, clusters.iter().copied());
-        let working = || clusters.iter().filter(|cluster| !cluster.is_lost);
         let with_pods = assignment.clusters_with_pods(object);
-        let count = working().filter(|cluster| with_pods.contains(&cluster.name)).count();
-        if count > 1 {
+        let working: Vec<&LayoutCluster> = clusters.iter().filter(|cluster| !cluster.is_lost).collect();
+        if working.iter().filter(|cluster| with_pods.contains(&cluster.name)).count() > 1 {
             return Ok(Survives::Yes);
         }
-        let prevented_by = |obstacle| Err((object.key.clone(), obstacle));
-        let others = || working().filter(|one| !with_pods.contains(&one.name) && assignment.maintains(one.name));
+
+        // The object runs in at most one cluster, so it would have to move.
+        if object.is_stateful {
+            return Err((key.clone(), Obstacle::Data));
+        }
+        if key.kind == Kind::Pod {
+            return Err((key.clone(), Obstacle::BarePod));
+        }
+        let mut targets = working.clone();
+        targets.retain(|cluster| !with_pods.contains(&cluster.name) && assignment.maintains(cluster.name));
+        if targets.is_empty() {
+            return Err((key.clone(), Obstacle::NoCluster));
+        }
+        if (working.len() - 1) * 2 < clusters.len() {
+            return Err((key.clone(), Obstacle::NoMajority));
+        }
+
+        // Replicas can move among the clusters that have a copy, even if the namespace as a whole cannot move.
         let is_replaced = assignment.on_cluster_loss == OnClusterLoss::Replace;
+        if is_replaced && targets.iter().any(|cluster| assignment.contains(cluster.name)) {
+            return Ok(Survives::AfterMove);
+        }
+        if let Some(obstacle) = &self.obstacle {
+            return Err(obstacle.clone());
+        }
+        // A CronJob moves only with an explicit `replace`.
         let policy = placement(object).on_cluster_loss.or(self.defaults.on_cluster_loss);
-        match &self.obstacle {
-            _ if object.is_stateful => prevented_by(Obstacle::Data),
-            _ if kind == Kind::Pod => prevented_by(Obstacle::BarePod),
-            _ if others().next().is_none() => prevented_by(Obstacle::NoCluster),
-            _ if (working().count() - 1) * 2 < clusters.len() => prevented_by(Obstacle::NoMajority),
-            _ if is_replaced && others().any(|cluster| assignment.contains(cluster.name)) => Ok(Survives::AfterMove),
-            Some(obstacle) => Err(obstacle.clone()),
-            None if !is_replaced || kind == Kind::CronJob && policy.is_none() => prevented_by(Obstacle::Policy),
-            None => match others().map(|cluster| cluster.unserved).min().flatten() {
-                Some(resource) => Err((resource.clone(), Obstacle::Operator)),
-                None => Ok(Survives::AfterMove),
-            },
+        if !is_replaced || key.kind == Kind::CronJob && policy.is_none() {
+            return Err((key.clone(), Obstacle::Policy));
+        }
+        // The minimum is `None` if any target has all operators.
+        match targets.iter().map(|cluster| cluster.unserved).min().flatten() {
+            Some(resource) => Err((resource.clone(), Obstacle::Operator)),
+            None => Ok(Survives::AfterMove),
         }
     }
 }

@@ -21,6 +21,13 @@ pub enum PropagationState {
     Problem { reason: String, message: String },
 }
 
+impl PropagationState {
+    /// Reports whether this is the problem [`DATA_LOST`].
+    pub fn is_data_lost(&self) -> bool {
+        matches!(self, PropagationState::Problem { reason, .. } if reason == DATA_LOST)
+    }
+}
+
 /// Propagation state of a federated object in one member cluster, with that cluster's copy of the object.
 #[derive(Debug, Clone)]
 pub struct CopyReport<'a> {

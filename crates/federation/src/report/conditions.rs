@@ -24,6 +24,12 @@ pub struct StatusCondition {
     pub message: String,
 }
 
+impl StatusCondition {
+    pub fn new(name: &'static str, status: &'static str, reason: &str, message: String) -> StatusCondition {
+        StatusCondition { name, status, reason: reason.to_owned(), message }
+    }
+}
+
 /// Conditions of an object in the order of the API, including those of other writers.
 pub struct StatusConditions {
     list: Vec<Value>,

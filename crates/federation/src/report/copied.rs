@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::cluster::{CopyReport, DATA_LOST, PropagationState, has_current_template};
+use super::cluster::{CopyReport, has_current_template};
 use crate::federated::FederatedObject;
 use crate::model::{Kind, is_final};
 use crate::read::for_each_observed_generation;
@@ -19,29 +19,27 @@ pub(super) fn status_patch(federated: &FederatedObject, clusters: &[&CopyReport]
     if federated.has_finished() {
         return None;
     }
-    let is_lost =
-        |report: &&CopyReport| matches!(&report.state, PropagationState::Problem { reason, .. } if reason == DATA_LOST);
-    if kind == Kind::PersistentVolumeClaim && clusters.iter().any(is_lost) {
+    if kind == Kind::PersistentVolumeClaim && clusters.iter().any(|report| report.state.is_data_lost()) {
         // Argo CD shows this phase as Degraded.
         return merge_patch(current, &json!({"phase": "Lost"}));
     }
-    let read = |report: &&CopyReport| serde_json::from_str(report.object?.status.text.as_ref()?).ok();
-    let mut statuses: Vec<Value> = clusters.iter().filter_map(read).collect();
-    let has_template = |report: &&CopyReport| match report.object {
+
+    let mut statuses: Vec<Value> = clusters.iter().filter_map(|report| read_status(report)).collect();
+    let mut is_current = clusters.iter().all(|report| match report.object {
         Some(object) => has_current_template(federated, object),
         // A lost member must not block the tools that wait for the others.
         None => !report.is_reachable,
-    };
-    let mut is_current = clusters.iter().all(has_template);
+    });
+    // Each `observedGeneration` in these statuses is true if the member has processed its copy's latest version.
     for status in &mut statuses {
         for_each_observed_generation(status, &mut |observed| is_current &= *observed == true);
     }
-    let mut status = match kind.runs_once() && clusters.len() > 1 {
-        true => {
-            let is_awaited = |report: &&&CopyReport| report.object.is_some() || report.is_reachable;
-            status_of_several_runs(current, &statuses, clusters.iter().filter(is_awaited).count())?
-        }
-        false => statuses.iter().max_by_key(|status| unreadiness(status))?.clone(),
+
+    let mut status = if kind.runs_once() && clusters.len() > 1 {
+        let runs = clusters.iter().filter(|report| report.object.is_some() || report.is_reachable).count();
+        status_of_several_runs(current, &statuses, runs)?
+    } else {
+        statuses.iter().max_by_key(|status| unreadiness(status))?.clone()
     };
     let generation = federated.generation.unwrap_or(1);
     let observed = if is_current { generation } else { generation - 1 };
@@ -58,13 +56,22 @@ pub(super) fn status_patch(federated: &FederatedObject, clusters: &[&CopyReport]
     merge_patch(current, &status)
 }
 
+/// Returns the status of the copy in a member, if it has one.
+fn read_status(report: &CopyReport) -> Option<Value> {
+    let text = report.object?.status.text.as_ref()?;
+    serde_json::from_str(text).ok()
+}
+
 /// Returns the status of a Job or Pod that runs in `count` clusters. It shows only the start until all runs have ended,
 /// because an API server does not accept a lower count, another start time or a second end.
 fn status_of_several_runs(current: &Value, statuses: &[Value], count: usize) -> Option<Value> {
     let mut status = if statuses.len() == count && statuses.iter().all(is_final) {
-        // A Job that has failed has no `completionTime`.
-        let end = |status: &Value| status["completionTime"].as_str().unwrap_or("never").to_owned();
-        statuses.iter().max_by_key(|status| (status["phase"] == "Failed", end(status)))?.clone()
+        // A failed run decides, and otherwise the last one. A Job that has failed has no `completionTime`, and "never" is
+        // sorted after all timestamps.
+        let decisive = statuses
+            .iter()
+            .max_by_key(|&status| (status["phase"] == "Failed", status["completionTime"].as_str().unwrap_or("never")));
+        decisive?.clone()
     } else {
         current.clone()
     };
@@ -104,8 +111,11 @@ fn addresses(statuses: &[Value], path: &str) -> Value {
 pub fn merge_patch(current: &Value, desired: &Value) -> Option<Value> {
     let Value::Object(fields) = desired else { return (current != desired).then(|| desired.clone()) };
     let removed = current.as_object().into_iter().flat_map(Map::keys).filter(|name| !fields.contains_key(*name));
-    let names = fields.keys().chain(removed);
-    let changes = names.filter_map(|name| Some((name.clone(), merge_patch(&current[name], &desired[name])?)));
-    let patch: Map<String, Value> = changes.collect();
+    let mut patch = Map::new();
+    for name in fields.keys().chain(removed) {
+        if let Some(change) = merge_patch(&current[name], &desired[name]) {
+            patch.insert(name.clone(), change);
+        }
+    }
     (!patch.is_empty() || !current.is_object()).then_some(Value::Object(patch))
 }

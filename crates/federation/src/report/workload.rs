@@ -44,34 +44,16 @@ pub fn set_status(
 ) {
     let kind = federated.key.kind;
     let totals = Totals::new(federated, clusters);
-    let Totals { replicas, updated, ready, available: available_replicas } = totals;
-    let desired = federated.replicas.unwrap_or(replicas);
-    let unavailable = desired.saturating_sub(available_replicas);
-    let common = [("replicas", replicas), ("readyReplicas", ready), ("availableReplicas", available_replicas)];
-    let is_replaced = updated == replicas;
-    let counts = match kind {
-        Kind::Deployment => {
-            [&common[..], &[("updatedReplicas", updated), ("unavailableReplicas", unavailable)]].concat()
-        }
-        Kind::StatefulSet => {
-            let current = if is_replaced { updated } else { replicas - updated };
-            [&common[..], &[("updatedReplicas", updated), ("currentReplicas", current)]].concat()
-        }
-        Kind::DaemonSet => vec![
-            ("desiredNumberScheduled", replicas),
-            ("currentNumberScheduled", replicas),
-            ("updatedNumberScheduled", updated),
-            ("numberReady", ready),
-            ("numberAvailable", available_replicas),
-            ("numberUnavailable", unavailable),
-        ],
-        // The exact number is smaller after a change of the labels in the template. Nothing depends on it.
-        _ => [&common[..], &[("fullyLabeledReplicas", replicas)]].concat(),
-    };
-    fields.extend(counts.into_iter().map(|(name, number)| (name.to_owned(), json!(number))));
+    let desired = federated.replicas.unwrap_or(totals.replicas);
+    let unavailable = desired.saturating_sub(totals.available);
+    for (name, count) in totals.status_fields(kind, unavailable) {
+        fields.insert(name.to_owned(), json!(count));
+    }
     if kind == Kind::StatefulSet {
         let revision = json!(federated.template.pod_hash());
-        fields.extend(is_replaced.then(|| ("currentRevision".to_owned(), revision.clone())));
+        if totals.updated == totals.replicas {
+            fields.insert("currentRevision".to_owned(), revision.clone());
+        }
         fields.insert("updateRevision".to_owned(), revision);
     }
 
@@ -79,9 +61,11 @@ pub fn set_status(
     if let Some(generation) = federated.generation.filter(|_| is_observed) {
         fields.insert("observedGeneration".to_string(), json!(generation));
     }
+
     let (timeouts, failures) = failures(federated, clusters);
-    if federated.key.kind == Kind::Deployment {
-        conditions.set(available(unavailable <= federated.budget.map_or(0, |budget| budget.of(desired))));
+    if kind == Kind::Deployment {
+        let max_unavailable = federated.budget.map_or(0, |budget| budget.of(desired));
+        conditions.set(available(unavailable <= max_unavailable));
         let was_complete = conditions.reason(PROGRESSING) == Some(COMPLETE);
         let is_available = is_observed && totals.updated >= desired && totals.available >= totals.updated;
         // As in Kubernetes, a complete rollout remains complete if replicas fail or are added later.
@@ -95,9 +79,7 @@ pub fn set_status(
     if failures.is_empty() {
         conditions.remove(REPLICA_FAILURE);
     } else {
-        let reason = "FailedCreate".to_string();
-        let message = join(failures, "; ");
-        conditions.set(StatusCondition { name: REPLICA_FAILURE, status: "True", reason, message });
+        conditions.set(StatusCondition::new(REPLICA_FAILURE, "True", "FailedCreate", join(failures, "; ")));
     }
 }
 
@@ -123,11 +105,12 @@ impl Totals {
                 outdated = outdated.saturating_add(status.updated_replicas);
             }
         }
+
         let scale = Scale::new(federated, clusters);
         // An outdated status may count replicas of an older template. It can preserve the previous total, so that
         // the total does not drop for a moment whenever a cluster is scaled, but it cannot increase the total.
         let field = if federated.key.kind == Kind::DaemonSet { "updatedNumberScheduled" } else { "updatedReplicas" };
-        let previous = federated.status[field].as_u64().and_then(|n| u32::try_from(n).ok()).unwrap_or(0);
+        let previous = federated.status[field].as_u64().and_then(|count| u32::try_from(count).ok()).unwrap_or(0);
         let possible = scale.down(totals.updated.saturating_add(outdated));
         let updated = scale.down(totals.updated).max(previous.min(possible));
         let old = scale.up(totals.replicas.saturating_sub(totals.updated.saturating_add(outdated)));
@@ -141,6 +124,33 @@ impl Totals {
         totals.ready = totals.ready.min(totals.replicas);
         totals.available = totals.available.min(totals.ready);
         totals
+    }
+
+    /// Returns the names and values of the counts in the status of a workload of this kind.
+    fn status_fields(self, kind: Kind, unavailable: u32) -> Vec<(&'static str, u32)> {
+        let Totals { replicas, updated, ready, available } = self;
+        if kind == Kind::DaemonSet {
+            return vec![
+                ("desiredNumberScheduled", replicas),
+                ("currentNumberScheduled", replicas),
+                ("updatedNumberScheduled", updated),
+                ("numberReady", ready),
+                ("numberAvailable", available),
+                ("numberUnavailable", unavailable),
+            ];
+        }
+        let mut fields = vec![("replicas", replicas), ("readyReplicas", ready), ("availableReplicas", available)];
+        match kind {
+            Kind::Deployment => fields.extend([("updatedReplicas", updated), ("unavailableReplicas", unavailable)]),
+            Kind::StatefulSet => {
+                // The current revision is the old one until all pods are replaced.
+                let current = if updated == replicas { updated } else { replicas - updated };
+                fields.extend([("updatedReplicas", updated), ("currentReplicas", current)]);
+            }
+            // The exact number is smaller after a change of the labels in the template. Nothing depends on it.
+            _ => fields.push(("fullyLabeledReplicas", replicas)),
+        }
+        fields
     }
 }
 
@@ -158,9 +168,11 @@ impl Scale {
         let Some(desired) = federated.replicas.filter(|replicas| *replicas > 0).map(u64::from) else {
             return Scale { desired: 1, actual: 1 };
         };
-        let replicas =
-            |report: &&CopyReport| report.object.and_then(|object| object.replicas).unwrap_or(report.planned);
-        let actual = clusters.iter().map(replicas).map(u64::from).sum();
+        let mut actual = 0;
+        for report in clusters {
+            let replicas = report.object.and_then(|object| object.replicas).unwrap_or(report.planned);
+            actual += u64::from(replicas);
+        }
         // Only an autoscaler may decide that fewer replicas are enough. One in a member may have been deleted long ago.
         let autoscaled = clusters.iter().find(|report| report.object.is_some_and(|object| object.is_autoscaled));
         let needed = autoscaled.and_then(|report| report.min_replicas).map_or(desired, u64::from);
@@ -196,7 +208,8 @@ fn is_observed(federated: &FederatedObject, report: &CopyReport) -> bool {
 /// Returns the clusters in which the rollout has timed out, and those that cannot create pods, with messages.
 fn failures(federated: &FederatedObject, clusters: &[&CopyReport]) -> (Vec<String>, Vec<String>) {
     let failures = clusters.iter().filter_map(|report| {
-        let object = report.object.filter(|o| o.status.is_current && has_current_template(federated, o))?;
+        let object =
+            report.object.filter(|object| object.status.is_current && has_current_template(federated, object))?;
         Some(format!("{}: {}", report.cluster, object.status.failure.as_ref()?))
     });
     failures.partition(|message| message.ends_with(TIMED_OUT))
@@ -204,17 +217,14 @@ fn failures(federated: &FederatedObject, clusters: &[&CopyReport]) -> (Vec<Strin
 
 /// Returns the condition [`AUTOSCALED`], or `None` if no autoscaler has set replicas.
 fn autoscaled(clusters: &[&CopyReport]) -> Option<StatusCondition> {
-    clusters.iter().filter_map(|report| report.object).find(|object| object.is_autoscaled)?;
+    if !clusters.iter().filter_map(|report| report.object).any(|object| object.is_autoscaled) {
+        return None;
+    }
     let counts = clusters.iter().filter_map(|report| {
         let object = report.object.filter(|_| report.is_reachable)?;
         Some(format!("{}: {} of {} ready", report.cluster, object.status.ready_replicas, object.replicas?))
     });
-    Some(StatusCondition {
-        name: AUTOSCALED,
-        status: "True",
-        reason: "ScaledInMembers".to_owned(),
-        message: join(counts, "; "),
-    })
+    Some(StatusCondition::new(AUTOSCALED, "True", "ScaledInMembers", join(counts, "; ")))
 }
 
 /// Returns the condition `Available` of a Deployment. It is true if at most `maxUnavailable` replicas are missing.
@@ -224,7 +234,7 @@ fn available(is_available: bool) -> StatusCondition {
     } else {
         ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
     };
-    StatusCondition { name: AVAILABLE, status, reason: reason.to_string(), message: message.to_string() }
+    StatusCondition::new(AVAILABLE, status, reason, message.to_string())
 }
 
 fn progressing(is_complete: bool, timeouts: Vec<String>) -> StatusCondition {
@@ -235,5 +245,5 @@ fn progressing(is_complete: bool, timeouts: Vec<String>) -> StatusCondition {
     } else {
         ("True", "ReplicaSetUpdated", "The rollout is in progress.".to_string())
     };
-    StatusCondition { name: PROGRESSING, status, reason: reason.to_string(), message }
+    StatusCondition::new(PROGRESSING, status, reason, message)
 }

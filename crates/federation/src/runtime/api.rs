@@ -69,7 +69,8 @@ impl ApiServer {
             MemberRequest::Create { object } => self.create(key, object).await,
             MemberRequest::Update { object } => self.apply(key, object, true).await.map(stored).map_err(change_failure),
             MemberRequest::Scale { precondition, replicas, source } => {
-                let mut patch = scale_patch(&self.get(key).await.map_err(change_failure)?, *replicas, *source);
+                let existing = self.get(key).await.map_err(change_failure)?;
+                let mut patch = scale_patch(&existing, *replicas, *source);
                 require(&mut patch, precondition);
                 self.merge(key, &patch).await.map(stored).map_err(change_failure)
             }
@@ -116,10 +117,13 @@ impl ApiServer {
 
     /// Creates an object in a member, or takes back one that this federation has left there.
     async fn create(&self, key: &ObjectRef, object: &Value) -> Result<Response, Failure> {
-        let result = self.apply(key, object, false).await.map(stored).map_err(|e| classify(&e, Operation::Create));
-        if result != Err(Failure::Exists) || !key.kind.is_definition() && key.kind != Kind::StatefulSet {
+        let result = self.apply(key, object, false).await.map(stored).map_err(create_failure);
+        // Only objects of these kinds are released in a way that lets the federation take them back.
+        let may_be_released = key.kind.is_definition() || key.kind == Kind::StatefulSet;
+        if result != Err(Failure::Exists) || !may_be_released {
             return result;
         }
+
         let existing = self.get(key).await.map_err(change_failure)?;
         let metadata = &existing["metadata"];
         if metadata["annotations"][RELEASED_ANNOTATION] != *self.federation {
@@ -141,10 +145,14 @@ impl ApiServer {
 
     /// Deletes `existing` but nothing that it owns. Returns the failure after which the controller creates its own object.
     async fn make_room(&self, key: &ObjectRef, existing: &Value) -> Failure {
-        let [uid, resource_version] =
-            ["uid", "resourceVersion"].map(|field| existing["metadata"][field].as_str().map(str::to_owned));
+        let metadata = &existing["metadata"];
+        let uid = metadata["uid"].as_str().map(str::to_owned);
+        let resource_version = metadata["resourceVersion"].as_str().map(str::to_owned);
         let parameters = DeleteParams::orphan().preconditions(Preconditions { uid, resource_version });
-        self.send(objects(key).delete(&key.name, &parameters)).await.map_or_else(change_failure, |_| Failure::Stale)
+        match self.send(objects(key).delete(&key.name, &parameters)).await {
+            Ok(_) => Failure::Stale,
+            Err(error) => change_failure(error),
+        }
     }
 
     /// Takes over an object that already exists in a member cluster: marks it as the federation's copy and writes `object`
@@ -156,23 +164,27 @@ impl ApiServer {
             return Err(Failure::Exists);
         }
         // Two federations would overwrite each other's changes forever.
-        if let Some(other) = metadata["labels"][FEDERATION_LABEL].as_str().filter(|name| **name != *self.federation) {
-            let message = format!("{key} belongs to the federation {other:?}; remove its label {FEDERATION_LABEL}");
+        if let Some(owner) = metadata["labels"][FEDERATION_LABEL].as_str().filter(|name| **name != *self.federation) {
+            let message = format!("{key} belongs to the federation {owner:?}; remove its label {FEDERATION_LABEL}");
             return Err(Failure::Rejected { reason: FailureReason::Forbidden, message });
         }
-        let source = |object: &Value| object["metadata"]["annotations"][SOURCE_UID_ANNOTATION].clone();
+
         let expected = &object["metadata"];
+        let has_same_source =
+            metadata["annotations"][SOURCE_UID_ANNOTATION] == expected["annotations"][SOURCE_UID_ANNOTATION];
         if expected["uid"].is_null() {
-            if source(&existing) == source(object) && metadata["labels"][FEDERATION_LABEL].is_string() {
+            if has_same_source && metadata["labels"][FEDERATION_LABEL].is_string() {
                 // An earlier request has created the object, but its response was lost.
                 return Ok(stored(existing));
             }
         } else if ["uid", "resourceVersion"].iter().any(|field| expected[field] != metadata[field]) {
             return Err(Failure::Stale);
         }
-        if key.kind.runs_once() && is_final(&existing["status"]) && source(&existing) != source(object) {
+        // A Job or Pod that has ended would never run the adopted template.
+        if key.kind.runs_once() && is_final(&existing["status"]) && !has_same_source {
             return Err(self.make_room(key, &existing).await);
         }
+
         if let Some(mut patch) = adoption_patch(&existing) {
             copy_version(&existing, &mut patch);
             existing = self.merge(key, &patch).await.map_err(change_failure)?;
@@ -220,7 +232,6 @@ impl ApiServer {
 
     /// Creates or replaces an object in which the controller keeps its own state. Creates a missing namespace, too.
     async fn store(&self, key: &ObjectRef, object: &Value) -> Result<Response, Failure> {
-        let create_failure = |error| classify(&error, Operation::Create);
         let result = self.apply(key, object, true).await.map_err(create_failure);
         if result != Err(Failure::NoNamespace) {
             return result.map(stored);
@@ -314,13 +325,21 @@ fn stored(object: Value) -> Response {
 /// Converts the `object` that a metadata patch returned into a `Response`. The result is `Gone` if the object was being
 /// deleted and the patch has removed its last finalizer.
 fn changed(kind: Kind, object: Value) -> Response {
-    let is_empty = |list: &Value| list.as_array().is_none_or(Vec::is_empty);
     let metadata = &object["metadata"];
     let is_gone = !metadata["deletionTimestamp"].is_null()
         && is_empty(&metadata["finalizers"])
         // The namespace controller removes these finalizers after the content of the namespace.
         && (kind != Kind::Namespace || is_empty(&object["spec"]["finalizers"]));
     if is_gone { Response::Gone } else { stored(object) }
+}
+
+/// Reports whether a list has no elements, or is missing.
+fn is_empty(list: &Value) -> bool {
+    list.as_array().is_none_or(Vec::is_empty)
+}
+
+fn create_failure(error: kube::Error) -> Failure {
+    classify(&error, Operation::Create)
 }
 
 fn change_failure(error: kube::Error) -> Failure {

@@ -29,8 +29,9 @@ impl Probes {
     /// if there was none, because a firewall can hide working load balancers from this instance.
     async fn dead_since(&mut self, balancers: BTreeSet<Balancer>) -> Option<Instant> {
         self.reached.take_if(|(balancer, _)| !balancers.contains(balancer));
-        // A member that works gets one connection in each round.
-        for candidates in [self.reached.iter().map(|(balancer, _)| balancer.clone()).collect(), balancers] {
+        // The load balancer that worked last is tried alone first, so a member that works gets one connection in each round.
+        let last_reached = self.reached.iter().map(|(balancer, _)| balancer.clone()).collect();
+        for candidates in [last_reached, balancers] {
             let mut attempts = stream::iter(candidates).map(connect).buffer_unordered(MAX_PARALLEL);
             while let Some(result) = attempts.next().await {
                 if let Some(balancer) = result {
@@ -45,15 +46,17 @@ impl Probes {
 
 /// Returns `balancer` if it accepts a connection.
 async fn connect(balancer: Balancer) -> Option<Balancer> {
-    timeout(TIMEOUT, TcpStream::connect((&*balancer.0, balancer.1))).await.ok()?.ok()?;
-    Some(balancer)
+    let (host, port) = &balancer;
+    let result = timeout(TIMEOUT, TcpStream::connect((&**host, *port))).await;
+    matches!(result, Ok(Ok(_))).then_some(balancer)
 }
 
 /// Probes the load balancers of `cluster` forever, and stores the results in `contacts`.
 pub async fn run(cluster: &ClusterName, controller: &SharedController, contacts: &Contacts) {
     let mut probes = Probes::default();
     loop {
-        contacts.set_balancers_dead_since(cluster, probes.dead_since(controller.balancers(cluster)).await);
+        let dead_since = probes.dead_since(controller.balancers(cluster)).await;
+        contacts.set_balancers_dead_since(cluster, dead_since);
         sleep(INTERVAL).await;
     }
 }

@@ -38,14 +38,20 @@ struct Contact {
     balancers_dead_since: Option<Instant>,
 }
 
+impl Contact {
+    fn is_lost(&self, dead_after: Duration) -> bool {
+        let is_api_dead = self.api.elapsed() >= dead_after.max(UNREACHABLE_AFTER);
+        let is_outage = self.balancers_dead_since.is_some_and(|since| since.max(self.api).elapsed() >= OUTAGE_TIME);
+        is_api_dead || is_outage
+    }
+}
+
 impl Contacts {
     /// Returns the members whose API server has not responded for `dead_after`, or for 30 s along with their load balancers.
     pub fn lost(&self, dead_after: Duration) -> BTreeSet<String> {
-        let is_lost = |contact: &Contact| {
-            contact.api.elapsed() >= dead_after.max(UNREACHABLE_AFTER)
-                || contact.balancers_dead_since.is_some_and(|since| since.max(contact.api).elapsed() >= OUTAGE_TIME)
-        };
-        self.lock().iter().filter(|(_, contact)| is_lost(contact)).map(|(cluster, _)| cluster.to_string()).collect()
+        let contacts = self.lock();
+        let lost = contacts.iter().filter(|(_, contact)| contact.is_lost(dead_after));
+        lost.map(|(cluster, _)| cluster.to_string()).collect()
     }
 
     /// Makes `clusters` the set of tracked members. Known ones keep their last contact, and new ones count from now.
@@ -61,6 +67,7 @@ impl Contacts {
         }
     }
 
+    /// Records that the API server of `cluster` has just responded.
     fn add(&self, cluster: &ClusterName) {
         if let Some(contact) = self.lock().get_mut(cluster) {
             contact.api = Instant::now();
@@ -107,18 +114,18 @@ impl History {
     /// the API server was unreachable, because old connections may be dead, and because a restored API server can exceed
     /// the old version within seconds.
     fn add(&mut self, now: Instant, probe: ApiProbe) -> Conclusion {
-        let mut finding = Conclusion::default();
+        let mut conclusion = Conclusion::default();
         let is_reachable = match probe {
             ApiProbe::Failed => {
                 if now - self.last_success < UNREACHABLE_AFTER {
-                    return finding;
+                    return conclusion;
                 }
                 false
             }
             ApiProbe::Succeeded(revision) => {
-                finding.is_restart = self.is_reachable == Some(false);
+                conclusion.is_restart = self.is_reachable == Some(false);
                 if let Some(version) = revision.map(|revision| revision.to_string()) {
-                    finding.is_restart |= self.version.check(&version).is_err();
+                    conclusion.is_restart |= self.version.check(&version).is_err();
                     self.version = KnownVersion::new(version);
                 }
                 self.last_success = now;
@@ -127,9 +134,9 @@ impl History {
         };
         if self.is_reachable != Some(is_reachable) {
             self.is_reachable = Some(is_reachable);
-            finding.is_reachable = Some(is_reachable);
+            conclusion.is_reachable = Some(is_reachable);
         }
-        finding
+        conclusion
     }
 }
 
@@ -143,25 +150,20 @@ pub async fn run(
 ) {
     let server = crate::request::server_name(target);
     let api = Api::<Namespace>::all(client);
-    let first = ListParams::default().limit(1);
     let mut history = History::new(Instant::now());
     loop {
-        let (probe, error) = match timeout(PROBE_TIMEOUT, api.list_metadata(&first)).await {
-            Ok(Ok(list)) => {
-                (ApiProbe::Succeeded(list.metadata.resource_version.and_then(|text| text.parse().ok())), String::new())
-            }
-            // Proxies return 5xx if the API server is gone.
-            Ok(Err(Error::Api(status))) if status.code < 500 => (ApiProbe::Succeeded(None), String::new()),
-            Ok(Err(error)) => (ApiProbe::Failed, root_cause(&error)),
-            Err(_) => (ApiProbe::Failed, format!("no response within {PROBE_TIMEOUT:?}")),
+        let (probe, error) = match probe(&api).await {
+            Ok(revision) => (ApiProbe::Succeeded(revision), String::new()),
+            Err(error) => (ApiProbe::Failed, error),
         };
         let is_success = probe != ApiProbe::Failed;
         if is_success && let Target::Member(cluster) = target {
             contacts.add(cluster);
         }
+
         let is_first = history.is_reachable.is_none();
-        let finding = history.add(Instant::now(), probe);
-        if let Some(is_reachable) = finding.is_reachable {
+        let conclusion = history.add(Instant::now(), probe);
+        if let Some(is_reachable) = conclusion.is_reachable {
             match is_reachable {
                 true if is_first => {}
                 true => tracing::info!(server, "API server is reachable again"),
@@ -171,10 +173,23 @@ pub async fn run(
                 controller.handle(Observation::MemberReachable { cluster: cluster.clone(), is_reachable });
             }
         }
-        if finding.is_restart {
+        if conclusion.is_restart {
             restart();
         }
         sleep(if is_success { PROBE_INTERVAL } else { RETRY_INTERVAL }).await;
+    }
+}
+
+/// Asks an API server for its current `resourceVersion`. Returns `None` if it responds without one, and the cause if it does
+/// not respond.
+async fn probe(api: &Api<Namespace>) -> Result<Option<Revision>, String> {
+    let parameters = ListParams::default().limit(1);
+    match timeout(PROBE_TIMEOUT, api.list_metadata(&parameters)).await {
+        Ok(Ok(list)) => Ok(list.metadata.resource_version.and_then(|text| text.parse().ok())),
+        // Proxies return 5xx if the API server is gone.
+        Ok(Err(Error::Api(status))) if status.code < 500 => Ok(None),
+        Ok(Err(error)) => Err(root_cause(&error)),
+        Err(_) => Err(format!("no response within {PROBE_TIMEOUT:?}")),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Finds the kinds of an API server, and runs one watch for each kind of a changing set.
 
 use std::cmp::Reverse;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -45,7 +46,8 @@ impl Discovery {
     /// Reads the two documents of aggregated discovery (KEP-3352).
     pub async fn read(client: &Client) -> kube::Result<Discovery> {
         let core = client.list_core_api_versions_aggregated().await?;
-        Ok(Discovery::from_documents([core.items, client.list_api_groups_aggregated().await?.items]))
+        let groups = client.list_api_groups_aggregated().await?;
+        Ok(Discovery::from_documents([core.items, groups.items]))
     }
 
     fn from_documents(documents: [Vec<APIGroupDiscovery>; 2]) -> Discovery {
@@ -54,14 +56,16 @@ impl Discovery {
         if documents.iter().any(Vec::is_empty) {
             discovery.gaps.push("cannot discover the API groups (needs Kubernetes 1.27 or later)".to_owned());
         }
-        documents.into_iter().flatten().for_each(|group| discovery.add_group(group));
+        for group in documents.into_iter().flatten() {
+            discovery.add_group(group);
+        }
         discovery.kinds.retain(|kind| !kind.is("v1", "Event") && !kind.is("events.k8s.io/v1", "Event"));
         discovery
     }
 
     fn add_group(&mut self, APIGroupDiscovery { metadata, mut versions }: APIGroupDiscovery) {
         let group = metadata.and_then(|metadata| metadata.name).unwrap_or_default();
-        versions.sort_by_key(|one| Reverse(Version::parse(one.version.as_deref().unwrap_or_default()).priority()));
+        versions.sort_by_key(|entry| Reverse(Version::parse(entry.version.as_deref().unwrap_or_default()).priority()));
         // A kind may exist only in a less stable version of its group.
         let mut seen = BTreeSet::new();
         for version in versions {
@@ -70,9 +74,15 @@ impl Discovery {
             if version.freshness.as_deref() == Some("Stale") {
                 self.gaps.push(format!("cannot discover the kinds of {api_version} (its APIService is unavailable)"));
             }
-            let new =
-                version.resources.into_iter().filter(|one| !one.verbs.is_empty() && seen.insert(one.resource.clone()));
-            self.kinds.extend(new.map(|resource| DiscoveredKind::new(api_version, resource)));
+            for resource in version.resources {
+                if resource.verbs.is_empty() {
+                    continue;
+                }
+                let is_new = seen.insert(resource.resource.clone());
+                if is_new {
+                    self.kinds.push(DiscoveredKind::new(api_version, resource));
+                }
+            }
         }
     }
 }
@@ -84,13 +94,13 @@ impl DiscoveredKind {
             name: resource.response_kind.and_then(|response| response.kind).unwrap_or_default(),
             plural: resource.resource.unwrap_or_default(),
             is_namespaced: resource.scope.as_deref() == Some("Namespaced"),
-            has_status: resource.subresources.iter().any(|one| one.subresource.as_deref() == Some("status")),
+            has_status: resource.subresources.iter().any(|entry| entry.subresource.as_deref() == Some("status")),
             verbs: resource.verbs,
         }
     }
 
     pub fn supports(&self, verb: &str) -> bool {
-        self.verbs.iter().any(|one| one == verb)
+        self.verbs.iter().any(|supported| supported == verb)
     }
 
     pub fn group(&self) -> &str {
@@ -126,9 +136,10 @@ fn stored_kind(kind: &DiscoveredKind) -> Option<Kind> {
     // A CustomResourceDefinition that is being deleted no longer lists `patch`, but still accepts it. Its deletion waits
     // until the controller has removed its finalizer from the objects.
     let is_writable = kind.supports("patch") || kind.supports("deletecollection");
+    let is_watchable = kind.supports("list") && kind.supports("watch");
     // The API server generates an IPAddress for each Service.
-    if !(is_writable && kind.supports("list") && kind.supports("watch")) || kind.is("networking.k8s.io/v1", "IPAddress")
-    {
+    let is_generated = kind.is("networking.k8s.io/v1", "IPAddress");
+    if !is_writable || !is_watchable || is_generated {
         return None;
     }
     let DiscoveredKind { api_version, name, plural, .. } = kind;
@@ -161,13 +172,15 @@ pub async fn for_each_kind<F: Future>(mut kinds: watch::Receiver<BTreeSet<Kind>>
     let mut handles: BTreeMap<Kind, AbortHandle> = BTreeMap::new();
     loop {
         let wanted = kinds.borrow_and_update().clone();
-        handles.extract_if(.., |kind, _| !wanted.contains(kind)).for_each(|(_, handle)| handle.abort());
+        for (_, handle) in handles.extract_if(.., |kind, _| !wanted.contains(kind)) {
+            handle.abort();
+        }
         for kind in wanted {
-            handles.entry(kind).or_insert_with(|| {
+            if let Entry::Vacant(entry) = handles.entry(kind) {
                 let (watch, handle) = abortable(watch(kind));
                 watches.push(watch);
-                handle
-            });
+                entry.insert(handle);
+            }
         }
         tokio::select! {
             Ok(()) = kinds.changed() => {}

@@ -32,6 +32,14 @@ struct RequestCounts {
     durations: Distribution,
 }
 
+impl RequestCounts {
+    fn new() -> RequestCounts {
+        let buckets = DURATION_BUCKETS.map(|bound| (Duration::from_millis(bound), 0)).into();
+        let durations = Distribution { buckets, ..Distribution::default() };
+        RequestCounts { by_verb_and_result: BTreeMap::new(), durations }
+    }
+}
+
 /// Outcome of the attempt to write a Kubernetes Event to the federation API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventResult {
@@ -55,15 +63,13 @@ impl FederateMetrics {
     ) {
         let mut counts = self.lock();
         let RequestCounts { by_verb_and_result, durations } =
-            counts.requests.entry(target.clone()).or_insert_with(|| {
-                let buckets = DURATION_BUCKETS.map(|bound| (Duration::from_millis(bound), 0)).into();
-                RequestCounts {
-                    by_verb_and_result: BTreeMap::new(),
-                    durations: Distribution { buckets, ..Distribution::default() },
-                }
-            });
+            counts.requests.entry(target.clone()).or_insert_with(RequestCounts::new);
         *by_verb_and_result.entry((verb(request), result_name(result))).or_default() += 1;
-        durations.buckets.iter_mut().for_each(|(bound, count)| *count += u64::from(duration <= *bound));
+        for (bound, count) in &mut durations.buckets {
+            if duration <= *bound {
+                *count += 1;
+            }
+        }
         durations.count += 1;
         durations.sum += duration;
     }
@@ -156,12 +162,14 @@ fn write_gauges(status: &FederationStatus, scrape: &mut Scrape) {
 fn count_problems(status: &FederationStatus) -> Vec<(&str, u64)> {
     let mut counts = BTreeMap::new();
     for (_, state) in status.objects.iter().flat_map(|object| &object.clusters) {
-        let reason = state.split(|c: char| !c.is_ascii_alphanumeric()).next().unwrap_or_default();
+        // The state of a problem has the form `Reason: message`.
+        let reason = state.split(|character: char| !character.is_ascii_alphanumeric()).next().unwrap_or_default();
         if matches!(reason, "synced" | "pending" | "unreachable") {
             continue;
         }
         let is_known = counts.contains_key(reason) || counts.len() < MAX_REASONS;
-        *counts.entry(if is_known { reason } else { "Other" }).or_default() += 1;
+        let label = if is_known { reason } else { "Other" };
+        *counts.entry(label).or_default() += 1;
     }
     counts.into_iter().collect()
 }

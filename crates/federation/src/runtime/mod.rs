@@ -61,7 +61,7 @@ pub use self::plan::{FederationPlan, UnreadableMember, plan};
 pub use self::settings::ProcessSettings;
 use self::shared::SharedController;
 use crate::model::ClusterName;
-use crate::request::Target;
+use crate::request::{Target, UserEvent};
 
 /// Maximum time that a shutdown waits for unfinished requests to API servers.
 const WORKER_STOP_TIME: Duration = Duration::from_secs(10);
@@ -131,7 +131,6 @@ struct Runtime {
 impl Runtime {
     fn start_admin(&mut self) -> Result<(), RunError> {
         let Some(address) = self.settings.admin else { return Ok(()) };
-        let failed = |error| RunError::Listen { address, error };
         let state = FederateAdmin {
             controller: Arc::clone(&self.controller),
             metrics: Arc::clone(&self.metrics),
@@ -139,8 +138,9 @@ impl Runtime {
             hosts: Arc::new(AllowedHosts::new(self.settings.admin_hosts.clone())),
             latest: tokio::sync::Mutex::default(),
         };
-        let listener = TcpListener::bind(address).map_err(failed)?;
-        let end = admin::start(listener, state, self.stop_services.clone()).map_err(failed)?;
+        let end = TcpListener::bind(address)
+            .and_then(|listener| admin::start(listener, state, self.stop_services.clone()))
+            .map_err(|error| RunError::Listen { address, error })?;
         self.services.spawn(async move {
             match end.await {
                 Ok(Ok(())) => {}
@@ -152,40 +152,46 @@ impl Runtime {
     }
 
     /// Starts the leader election, the voting on unreachable member clusters, and the writer of Kubernetes Events.
-    fn start_services(&mut self, federation: &Client, events: mpsc::Receiver<crate::request::UserEvent>) {
+    fn start_services(&mut self, federation: &Client, events: mpsc::Receiver<UserEvent>) {
+        self.start_election(federation.clone());
+        self.start_votes(federation.clone());
+        self.start_pause_log();
+        self.start_event_writer(federation.clone(), events);
+    }
+
+    fn start_election(&mut self, client: Client) {
         let settings = Arc::clone(&self.settings);
         let controller = Arc::clone(&self.controller);
         let stop = self.stop_services.clone();
-        let client = federation.clone();
         self.services.spawn(async move {
             let namespace = &*settings.federation.namespace;
             let identity = &*settings.identity;
-            let report = |Standing { leader_until, is_reconnected, .. }| {
-                // A leadership must not start with objects from before an interruption, because the federation API may
-                // have been restored from a backup.
-                if is_reconnected {
-                    controller.restart_federation();
-                }
-                controller.set_leader_until(leader_until);
-            };
-            Candidate { client, namespace, lease: votes::LEASE, identity, gaps: None }.run(stop, report).await;
+            let candidate = Candidate { client, namespace, lease: votes::LEASE, identity, gaps: None };
+            candidate.run(stop, |standing| apply_standing(&controller, &standing)).await;
         });
+    }
+
+    fn start_votes(&mut self, client: Client) {
         let settings = Arc::clone(&self.settings);
         let controller = Arc::clone(&self.controller);
         let stop = self.stop_services.clone();
-        let client = federation.clone();
         let contacts = Arc::clone(&self.contacts);
         self.services.spawn(async move {
             votes::run(client, &settings.federation, &settings.identity, &contacts, &controller, stop).await;
         });
+    }
+
+    fn start_pause_log(&mut self) {
         let controller = Arc::clone(&self.controller);
         let stop = self.stop_services.clone();
         self.services.spawn(async move {
             stop.run_until_cancelled(controller.log_pauses()).await;
         });
+    }
+
+    fn start_event_writer(&mut self, client: Client, events: mpsc::Receiver<UserEvent>) {
         let settings = Arc::clone(&self.settings);
         let metrics = Arc::clone(&self.metrics);
-        let client = federation.clone();
         let stop = self.stop_services.clone();
         self.services.spawn(async move {
             let write = user_events::run(client, &settings.identity, events, metrics);
@@ -198,6 +204,7 @@ impl Runtime {
         self.contacts.set_clusters(members.iter().map(|member| member.name.clone()));
         let clusters = members.iter().map(|member| (member.name.clone(), member.labels.clone())).collect();
         self.controller.set_clusters(clusters);
+
         let mut old = std::mem::take(&mut self.members);
         for Member { name, client, client_version, .. } in members {
             let stop = match old.remove(&name) {
@@ -246,6 +253,16 @@ impl Runtime {
             Err(_) => Ok(()),
         }
     }
+}
+
+/// Passes the result of an attempt in the leader election to the controller.
+fn apply_standing(controller: &SharedController, standing: &Standing) {
+    // A leadership must not start with objects from before an interruption, because the federation API may have been
+    // restored from a backup.
+    if standing.is_reconnected {
+        controller.restart_federation();
+    }
+    controller.set_leader_until(standing.leader_until);
 }
 
 async fn wait_for(tasks: &mut JoinSet<()>) -> Result<(), RunError> {

@@ -43,24 +43,34 @@ pub async fn run(
                 discovery::run(&client.kube, &kinds, |kinds| controller.handle(Observation::KindsDiscovered(kinds)));
             let watches = for_each_kind(kinds.subscribe(), |kind| watch_federated(&client, kind, settings, controller));
             let records = watch_records(&client, settings, controller);
-            join5(probes, discovery, watches, records, watch_own_namespace(&client, settings, controller)).await;
+            let own_namespace = watch_own_namespace(&client, settings, controller);
+            join5(probes, discovery, watches, records, own_namespace).await;
         }
         Target::Member(cluster) => {
             let restart = watch::Sender::new(());
             let probes =
                 contact::run(target, client.kube.clone(), controller, contacts, || restart.send_modify(|()| ()));
-            let watch = |kind| watch_member(&client, cluster, kind, settings, controller, &restart);
             let balancers = balancers::run(cluster, controller, contacts);
-            join3(probes, balancers, for_each_kind(controller.watched_kinds(), watch)).await;
+            let watches = for_each_kind(controller.watched_kinds(), |kind| {
+                watch_member(&client, cluster, kind, settings, controller, &restart)
+            });
+            join3(probes, balancers, watches).await;
         }
     }
 }
 
 async fn watch_federated(client: &CheckedClient, kind: Kind, settings: &Settings, controller: &SharedController) {
-    let read = |object: Json<'_>| read_federated(kind, object, &settings.own_namespaces());
-    let emit = |change| federated_event(kind, change).into_iter().for_each(|event| controller.handle(event));
-    let source = ObjectSelection::all(client.clone(), kind);
-    let watch = source.watch(server_name(&Target::Federation), controller.federation_restart(), read, emit);
+    let selection = ObjectSelection::all(client.clone(), kind);
+    let watch = selection.watch(
+        server_name(&Target::Federation),
+        controller.federation_restart(),
+        |object| read_federated(kind, object, &settings.own_namespaces()),
+        |change| {
+            if let Some(event) = federated_event(kind, change) {
+                controller.handle(event);
+            }
+        },
+    );
     let time_limit = async {
         sleep(FIRST_LIST_TIME).await;
         controller.handle(Observation::ListOverdue(kind));
@@ -86,11 +96,14 @@ async fn watch_member(
     controller: &SharedController,
     restart: &watch::Sender<()>,
 ) {
-    let read = |object: Json<'_>| read_member(kind, object);
-    let emit = |change| controller.handle(member_event(cluster.clone(), kind, change));
-    ObjectSelection::member(client.clone(), kind, &settings.federation)
-        .watch(cluster, restart.subscribe(), read, emit)
-        .await;
+    let selection = ObjectSelection::member(client.clone(), kind, &settings.federation);
+    let watch = selection.watch(
+        cluster,
+        restart.subscribe(),
+        |object| read_member(kind, object),
+        |change| controller.handle(member_event(cluster.clone(), kind, change)),
+    );
+    watch.await;
 }
 
 pub fn member_event(cluster: ClusterName, kind: Kind, change: ObjectChange<MemberObject>) -> Observation {
@@ -105,45 +118,64 @@ pub fn member_event(cluster: ClusterName, kind: Kind, change: ObjectChange<Membe
 /// Watches the ConfigMaps that store the controller's state. After each change, passes all of them to the controller.
 async fn watch_records(client: &CheckedClient, settings: &Settings, controller: &SharedController) {
     let mut records = BTreeMap::new();
-    let read = |object: Json<'_>| Some((ObjectRef::of(Kind::ConfigMap, &object)?, Value::from(object)));
-    let emit = |change| {
+    let selection = ObjectSelection::records(client.clone(), &settings.namespace);
+    let server = server_name(&Target::Federation);
+    let watch = selection.watch(server, controller.federation_restart(), read_config_map, |change| {
         match change {
             ObjectChange::Listed(list) => records = list.objects.into_iter().collect(),
-            ObjectChange::Stored((key, record)) => _ = records.insert(key, record),
-            ObjectChange::Removed(key, _) => _ = records.remove(&key),
+            ObjectChange::Stored((key, record)) => {
+                records.insert(key, record);
+            }
+            ObjectChange::Removed(key, _) => {
+                records.remove(&key);
+            }
             ObjectChange::Refused(_) => return,
         }
         controller.handle(Observation::RecordsListed(records.values().cloned().collect()));
-    };
-    ObjectSelection::records(client.clone(), &settings.namespace)
-        .watch(server_name(&Target::Federation), controller.federation_restart(), read, emit)
-        .await;
+    });
+    watch.await;
+}
+
+fn read_config_map(object: Json<'_>) -> Option<(ObjectRef, Value)> {
+    let key = ObjectRef::of(Kind::ConfigMap, &object)?;
+    Some((key, Value::from(object)))
+}
+
+/// Returns an object unchanged, for selections that skip no object.
+pub fn read_whole(object: Json<'_>) -> Option<Value> {
+    Some(Value::from(object))
 }
 
 /// Watches the annotations of the controller's Namespace, with which an operator gives instructions.
 async fn watch_own_namespace(client: &CheckedClient, settings: &Settings, controller: &SharedController) {
-    let emit = |change| {
+    let selection = ObjectSelection::namespace(client.clone(), &settings.namespace);
+    let server = server_name(&Target::Federation);
+    let watch = selection.watch(server, controller.federation_restart(), read_whole, |change| {
         let namespace = match change {
             ObjectChange::Listed(list) => list.objects.into_iter().next().unwrap_or_default(),
             ObjectChange::Stored(namespace) => namespace,
             ObjectChange::Removed(..) => Value::Null,
             ObjectChange::Refused(_) => return,
         };
-        own_namespace_events(&namespace).into_iter().for_each(|event| controller.handle(event));
-    };
-    let read = |namespace: Json<'_>| Some(Value::from(namespace));
-    ObjectSelection::namespace(client.clone(), &settings.namespace)
-        .watch(server_name(&Target::Federation), controller.federation_restart(), read, emit)
-        .await;
+        for event in own_namespace_events(&namespace) {
+            controller.handle(event);
+        }
+    });
+    watch.await;
 }
 
 /// Returns the events for the annotations of the controller's Namespace, which is `null` if it does not exist.
 pub fn own_namespace_events(namespace: &Value) -> [Observation; 3] {
-    let annotation = |name: &str| namespace["metadata"]["annotations"][name].as_str().unwrap_or_default();
-    let list = |name| annotation(name).split(',').map(|entry| entry.trim().to_owned()).collect();
+    let annotations = &namespace["metadata"]["annotations"];
+    let confirmation = annotations[CONFIRMATION_ANNOTATION].as_str().unwrap_or_default();
     [
-        Observation::ClusterKindsListed(list(CLUSTER_KINDS_ANNOTATION)),
-        Observation::ConfigurationKindsListed(list(CONFIGURATION_KINDS_ANNOTATION)),
-        Observation::RestoreConfirmed(annotation(CONFIRMATION_ANNOTATION).trim().parse().unwrap_or_default()),
+        Observation::ClusterKindsListed(split_list(&annotations[CLUSTER_KINDS_ANNOTATION])),
+        Observation::ConfigurationKindsListed(split_list(&annotations[CONFIGURATION_KINDS_ANNOTATION])),
+        Observation::RestoreConfirmed(confirmation.trim().parse().unwrap_or_default()),
     ]
+}
+
+/// Splits the value of an annotation at its commas.
+fn split_list(annotation: &Value) -> Vec<String> {
+    annotation.as_str().unwrap_or_default().split(',').map(|entry| entry.trim().to_owned()).collect()
 }

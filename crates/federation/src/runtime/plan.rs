@@ -11,10 +11,10 @@ use signpost_kube::{ApiError, CheckedClient};
 use super::client::{Member, within};
 use super::discovery::discover;
 use super::error::RunError;
-use super::observe::{federated_event, member_event, own_namespace_events};
+use super::observe::{federated_event, member_event, own_namespace_events, read_whole};
 use super::selection::{ObjectChange, ObjectSelection, refusal};
 use crate::controller::{Controller, Observation, PlannedChange, Settings};
-use crate::model::{ClusterName, Json, Kind};
+use crate::model::Kind;
 use crate::read::{read_federated, read_member};
 
 /// Time for reading all objects of one API server.
@@ -44,20 +44,27 @@ pub async fn plan(
     let now = jiff::Timestamp::now();
     let mut controller = Controller::new(settings.clone());
     controller.set_clusters(now, members.iter().map(|member| (member.name.clone(), member.labels.clone())).collect());
+
     let kinds = discover(&federation.kube).await.map_err(RunError::Unreadable)?;
     controller.handle(now, Observation::KindsDiscovered(kinds.clone()));
-    for event in
-        within(READ_TIMEOUT, read_federation(&federation, &kinds, settings)).await.map_err(RunError::Unreadable)?
-    {
+    let events = within(READ_TIMEOUT, read_federation(&federation, &kinds, settings)).await;
+    for event in events.map_err(RunError::Unreadable)? {
         controller.handle(now, event);
     }
-    let members =
+
+    // The objects of the federation API have determined the kinds to read in the members.
+    let results =
         join_all(members.iter().map(|member| read_events(member, controller.watched_kinds(), settings))).await;
     let mut unreadable = Vec::new();
-    for (cluster, result) in members {
+    for (member, result) in members.iter().zip(results) {
+        let cluster = member.name.clone();
         let is_reachable = result.is_ok();
         match result {
-            Ok(events) => events.into_iter().for_each(|event| controller.handle(now, event)),
+            Ok(events) => {
+                for event in events {
+                    controller.handle(now, event);
+                }
+            }
             Err(error) => unreadable.push(UnreadableMember { cluster: cluster.to_string(), error }),
         }
         controller.handle(now, Observation::MemberReachable { cluster, is_reachable });
@@ -66,36 +73,40 @@ pub async fn plan(
     Ok(FederationPlan { changes: controller.plan(now), unreadable })
 }
 
+/// Returns the events for everything in the federation API: the operator's annotations, the objects and the records.
 async fn read_federation(
     client: &CheckedClient,
     kinds: &BTreeSet<Kind>,
     settings: &Settings,
 ) -> Result<Vec<Observation>, ApiError> {
-    let read = async |kind: &Kind| {
-        let read = |object: Json<'_>| read_federated(*kind, object, &settings.own_namespaces());
-        let list = ObjectSelection::all(client.clone(), *kind).list(read).await?;
-        Ok(federated_event(*kind, ObjectChange::Listed(list)).expect("a list is an event"))
-    };
-    let objects = try_join_all(kinds.iter().map(read)).await?;
-    let whole = |object: Json<'_>| Some(Value::from(object));
-    let records = ObjectSelection::records(client.clone(), &settings.namespace).list(whole).await?;
-    let namespace = ObjectSelection::namespace(client.clone(), &settings.namespace).list(whole).await?;
-    let annotations = own_namespace_events(namespace.objects.first().unwrap_or(&Value::Null));
-    Ok(annotations.into_iter().chain(objects).chain([Observation::RecordsListed(records.objects)]).collect())
+    let objects = try_join_all(kinds.iter().map(|kind| list_federated(client, *kind, settings))).await?;
+    let records = ObjectSelection::records(client.clone(), &settings.namespace).list(read_whole).await?;
+    let namespace = ObjectSelection::namespace(client.clone(), &settings.namespace).list(read_whole).await?;
+
+    let mut events = Vec::from(own_namespace_events(namespace.objects.first().unwrap_or(&Value::Null)));
+    events.extend(objects);
+    events.push(Observation::RecordsListed(records.objects));
+    Ok(events)
 }
 
-async fn read_events(
-    member: &Member,
-    kinds: &BTreeSet<Kind>,
-    settings: &Settings,
-) -> (ClusterName, Result<Vec<Observation>, String>) {
-    let read = async |kind: Kind| {
-        let source = ObjectSelection::member(member.client.clone(), kind, &settings.federation);
-        let change = match source.list(|object: Json<'_>| read_member(kind, object)).await {
-            Ok(list) => ObjectChange::Listed(list),
-            Err(error) => ObjectChange::Refused(refusal(kind, &error).ok_or(error)?),
-        };
-        Ok::<_, ApiError>(member_event(member.name.clone(), kind, change))
+async fn list_federated(client: &CheckedClient, kind: Kind, settings: &Settings) -> Result<Observation, ApiError> {
+    let selection = ObjectSelection::all(client.clone(), kind);
+    let list = selection.list(|object| read_federated(kind, object, &settings.own_namespaces())).await?;
+    Ok(federated_event(kind, ObjectChange::Listed(list)).expect("a list is an event"))
+}
+
+/// Returns one event for each of `kinds` in a member, or the reason why the member cannot be read.
+async fn read_events(member: &Member, kinds: &BTreeSet<Kind>, settings: &Settings) -> Result<Vec<Observation>, String> {
+    let lists = try_join_all(kinds.iter().map(|kind| list_copies(member, *kind, settings)));
+    within(READ_TIMEOUT, lists).await
+}
+
+/// Lists the copies of one kind in a member. A refusal is an event too, and no error.
+async fn list_copies(member: &Member, kind: Kind, settings: &Settings) -> Result<Observation, ApiError> {
+    let selection = ObjectSelection::member(member.client.clone(), kind, &settings.federation);
+    let change = match selection.list(|object| read_member(kind, object)).await {
+        Ok(list) => ObjectChange::Listed(list),
+        Err(error) => ObjectChange::Refused(refusal(kind, &error).ok_or(error)?),
     };
-    (member.name.clone(), within(READ_TIMEOUT, try_join_all(kinds.iter().copied().map(read))).await)
+    Ok(member_event(member.name.clone(), kind, change))
 }

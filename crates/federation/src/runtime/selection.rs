@@ -69,11 +69,13 @@ impl ObjectSelection {
         self.confirm_identity().await?;
         let api = self.client.api();
         let mut objects = Vec::new();
-        let collect = |object| {
-            objects.extend(self.parse(&object).and_then(&read));
+        let list = api.list(self.collection(), Some(api.timing().page_size), |object| {
+            if let Some(object) = self.parse(&object).and_then(&read) {
+                objects.push(object);
+            }
             Ok(())
-        };
-        let version = api.list(self.collection(), Some(api.timing().page_size), collect).await?;
+        });
+        let version = list.await?;
         Ok(Listed { revision: version.parse().unwrap_or_default(), objects })
     }
 
@@ -124,11 +126,14 @@ impl ObjectSelection {
 
     /// Returns the content of an object, or `None` if it is nested too deeply.
     fn parse<'o>(&self, object: &'o EncodedObject) -> Option<Json<'o>> {
-        let warn = |error: &serde_json::Error| {
-            let ObjectName { name, namespace } = object.name().unwrap_or_default();
-            tracing::warn!(kind = self.kind.name(), namespace, name, %error, "ignoring an object");
-        };
-        serde_json::from_slice(object.bytes()).inspect_err(warn).ok()
+        match serde_json::from_slice(object.bytes()) {
+            Ok(content) => Some(content),
+            Err(error) => {
+                let ObjectName { name, namespace } = object.name().unwrap_or_default();
+                tracing::warn!(kind = self.kind.name(), namespace, name, %error, "ignoring an object");
+                None
+            }
+        }
     }
 }
 
@@ -147,7 +152,8 @@ impl<R, E> ChangeStore<'_, R, E> {
     where
         E: FnMut(ObjectChange<T>),
     {
-        self.emit.lock().unwrap_or_else(PoisonError::into_inner)(change);
+        let mut emit = self.emit.lock().unwrap_or_else(PoisonError::into_inner);
+        emit(change);
     }
 }
 
@@ -158,7 +164,9 @@ impl<T, R: Fn(Json<'_>) -> Option<T>, E: FnMut(ObjectChange<T>)> ReflectorStore 
     const ACCEPTS_OLDER_LISTS: bool = true;
 
     fn collect(&self, list: &mut Vec<T>, object: &EncodedObject) -> Result<(), String> {
-        list.extend(self.selection.parse(object).and_then(&self.read));
+        if let Some(object) = self.selection.parse(object).and_then(&self.read) {
+            list.push(object);
+        }
         Ok(())
     }
 
@@ -167,15 +175,16 @@ impl<T, R: Fn(Json<'_>) -> Option<T>, E: FnMut(ObjectChange<T>)> ReflectorStore 
     }
 
     async fn store(&self, object: &EncodedObject) -> Result<(), ApiError> {
+        // An object that `read` skips may have been relevant before this change.
         let Some(read) = self.selection.parse(object).and_then(&self.read) else { return self.delete(object).await };
         self.emit(ObjectChange::Stored(read));
         Ok(())
     }
 
     async fn delete(&self, object: &EncodedObject) -> Result<(), ApiError> {
-        if let (Some(ObjectName { name, namespace }), Some(uid)) = (object.name(), object.uid()) {
-            self.emit(ObjectChange::Removed(ObjectRef::new(self.selection.kind, &namespace, &name), uid.into()));
-        }
+        let Some(ObjectName { name, namespace }) = object.name() else { return Ok(()) };
+        let Some(uid) = object.uid() else { return Ok(()) };
+        self.emit(ObjectChange::Removed(ObjectRef::new(self.selection.kind, &namespace, &name), uid.into()));
         Ok(())
     }
 

@@ -49,16 +49,17 @@ impl ProcessSettings {
 
 /// Reports whether `text` is a valid, non-empty Kubernetes label value. An empty value would select nothing.
 fn is_label_value(text: &str) -> bool {
-    let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    let has_valid_ends =
-        text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.ends_with(|c: char| c.is_ascii_alphanumeric());
-    text.len() <= 63 && has_valid_ends && text.chars().all(is_valid)
+    let octets = text.as_bytes();
+    octets.len() <= 63
+        && octets.first().is_some_and(u8::is_ascii_alphanumeric)
+        && octets.last().is_some_and(u8::is_ascii_alphanumeric)
+        && octets.iter().all(|octet| octet.is_ascii_alphanumeric() || matches!(octet, b'-' | b'_' | b'.'))
 }
 
 /// Reports whether the text is a label according to RFC 1123, in lower case.
 fn is_dns_label(text: &str) -> bool {
-    let is_valid = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    (1..=63).contains(&text.len()) && !text.starts_with('-') && !text.ends_with('-') && text.chars().all(is_valid)
+    let has_valid_octets = text.bytes().all(|octet| matches!(octet, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    (1..=63).contains(&text.len()) && !text.starts_with('-') && !text.ends_with('-') && has_valid_octets
 }
 
 fn is_dns_name(text: &str) -> bool {

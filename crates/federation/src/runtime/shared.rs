@@ -110,23 +110,7 @@ impl SharedController {
 
     pub fn handle(&self, event: Observation) {
         self.change(|state| {
-            let list = match &event {
-                Observation::FederatedListed { kind, .. } => Kind::KNOWN.contains(kind).then(|| kind.name()),
-                Observation::RecordsListed(_) => Some(RECORDS),
-                Observation::RestoreConfirmed(_) => Some(CONFIRMATION),
-                Observation::KindsDiscovered(_)
-                | Observation::ListOverdue(_)
-                | Observation::ClusterKindsListed(_)
-                | Observation::ConfigurationKindsListed(_)
-                | Observation::FederatedStored(_)
-                | Observation::FederatedRemoved { .. }
-                | Observation::MemberRefused { .. }
-                | Observation::MemberListed { .. }
-                | Observation::MemberStored { .. }
-                | Observation::MemberRemoved { .. }
-                | Observation::MemberReachable { .. }
-                | Observation::MemberDead { .. } => None,
-            };
+            let list = completed_list(&event);
             state.controller.handle(self.clock.now(), event);
             if let Some(list) = list {
                 self.lock_unsynced().remove(list);
@@ -204,15 +188,17 @@ impl SharedController {
     /// Returns the status of the federation. It is computed in batches, so that events and API requests need not wait for
     /// the mutex until the end. The call blocks its thread.
     pub fn status(&self) -> FederationStatus {
-        let pause = || std::thread::sleep(STATUS_PAUSE);
         let (mut status, clusters) = self.lock().controller.summary();
         for cluster in clusters {
-            pause();
-            status.clusters.extend(self.lock().controller.cluster_status(&cluster));
+            std::thread::sleep(STATUS_PAUSE);
+            let summary = self.lock().controller.cluster_status(&cluster);
+            if let Some(summary) = summary {
+                status.clusters.push(summary);
+            }
         }
         let mut last = None;
         loop {
-            pause();
+            std::thread::sleep(STATUS_PAUSE);
             let (objects, next) = self.lock().controller.object_statuses(last.as_ref(), OBJECTS_PER_LOCK);
             status.objects.extend(objects);
             match next {
@@ -227,6 +213,7 @@ impl SharedController {
         self.lock_unsynced().iter().copied().collect()
     }
 
+    /// Applies `action` to the state. Then passes on new kinds and Events, and wakes the workers.
     fn change(&self, action: impl FnOnce(&mut State)) {
         let mut state = self.lock();
         action(&mut state);
@@ -261,6 +248,27 @@ impl SharedController {
     fn lock(&self) -> MutexGuard<'_, State> {
         // After a panic, the state of the controller may be wrong, and it must not write to clusters any more.
         self.state.lock().expect("the controller does not panic")
+    }
+}
+
+/// Returns the entry of [`all_lists`] whose full list `event` delivers, if there is one.
+fn completed_list(event: &Observation) -> Option<&'static str> {
+    match event {
+        Observation::FederatedListed { kind, .. } => Kind::KNOWN.contains(kind).then(|| kind.name()),
+        Observation::RecordsListed(_) => Some(RECORDS),
+        Observation::RestoreConfirmed(_) => Some(CONFIRMATION),
+        Observation::KindsDiscovered(_)
+        | Observation::ListOverdue(_)
+        | Observation::ClusterKindsListed(_)
+        | Observation::ConfigurationKindsListed(_)
+        | Observation::FederatedStored(_)
+        | Observation::FederatedRemoved { .. }
+        | Observation::MemberRefused { .. }
+        | Observation::MemberListed { .. }
+        | Observation::MemberStored { .. }
+        | Observation::MemberRemoved { .. }
+        | Observation::MemberReachable { .. }
+        | Observation::MemberDead { .. } => None,
     }
 }
 

@@ -30,11 +30,13 @@ pub async fn run(client: Client, identity: &str, mut events: mpsc::Receiver<User
     let mut is_failing = false;
     while let Some(event) = events.recv().await {
         let UserEvent { key, reason, message, .. } = &event;
-        match event.is_warning {
-            true => tracing::warn!(object = %key, reason, message, "cannot propagate an object"),
-            false => tracing::debug!(object = %key, reason, message, "event"),
+        if event.is_warning {
+            tracing::warn!(object = %key, reason, message, "cannot propagate an object");
+        } else {
+            tracing::debug!(object = %key, reason, message, "event");
         }
-        // Events of objects without a namespace belong to this one.
+
+        // Events of objects without a namespace belong to the namespace `default`.
         let namespace = if key.namespace.is_empty() { "default" } else { &key.namespace };
         let api = Api::<Event>::namespaced(client.clone(), namespace);
         let event = to_api(&event, namespace, identity, Timestamp::now());
@@ -51,6 +53,7 @@ pub async fn run(client: Client, identity: &str, mut events: mpsc::Receiver<User
 
 fn to_api(event: &UserEvent, namespace: &str, identity: &str, now: Timestamp) -> Event {
     let key = &event.key;
+    let event_type = if event.is_warning { "Warning" } else { "Normal" };
     Event {
         metadata: ObjectMeta {
             generate_name: Some(format!("{FIELD_MANAGER}-")),
@@ -65,7 +68,7 @@ fn to_api(event: &UserEvent, namespace: &str, identity: &str, now: Timestamp) ->
             uid: Some(event.uid.to_string()),
             ..ObjectReference::default()
         },
-        type_: Some(if event.is_warning { "Warning" } else { "Normal" }.to_owned()),
+        type_: Some(event_type.to_owned()),
         reason: Some(event.reason.clone()),
         message: Some(clip(&event.message, MAX_MESSAGE)),
         count: Some(1),

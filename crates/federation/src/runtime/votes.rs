@@ -40,13 +40,24 @@ type LostMembers = BTreeSet<String>;
 /// Returns the dead clusters: those that a majority of instances, including this one, has lost.
 /// `None` in `others` is an instance without a recent vote. Such an instance is assumed to agree with `before`, the
 /// previous result of this function.
-fn dead_clusters(own: &LostMembers, others: &[Option<&LostMembers>], before: &BTreeSet<String>) -> BTreeSet<String> {
-    let is_dead = |cluster: &&String| {
-        let confirmed = 1 + others.iter().flatten().filter(|vote| vote.contains(*cluster)).count();
-        let missing = if before.contains(*cluster) { others.iter().filter(|vote| vote.is_none()).count() } else { 0 };
-        2 * (confirmed + missing) > 1 + others.len()
-    };
-    own.iter().filter(is_dead).cloned().collect()
+fn dead_clusters(
+    own_vote: &LostMembers,
+    others: &[Option<&LostMembers>],
+    before: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    let voters = 1 + others.len();
+    let silent = others.iter().filter(|vote| vote.is_none()).count();
+    let mut dead = BTreeSet::new();
+    for cluster in own_vote {
+        let mut votes = 1 + others.iter().flatten().filter(|vote| vote.contains(cluster)).count();
+        if before.contains(cluster) {
+            votes += silent;
+        }
+        if 2 * votes > voters {
+            dead.insert(cluster.clone());
+        }
+    }
+    dead
 }
 
 /// Leases of the other instances, by name.
@@ -62,23 +73,27 @@ impl Instances {
     /// Replaces the Leases by those that were just read.
     fn update(&mut self, now: Instant, leases: impl Iterator<Item = (String, String, LostMembers)>) {
         let mut old = std::mem::take(&mut self.0);
-        let update = |(name, revision, vote): (String, String, LostMembers)| {
-            let lease = ObservedLease::read(old.remove(&name).map(|known| known.lease), revision, now);
-            (name, Instance { lease, vote })
-        };
-        self.0 = leases.map(update).collect();
+        for (name, revision, vote) in leases {
+            let known = old.remove(&name).map(|instance| instance.lease);
+            let lease = ObservedLease::read(known, revision, now);
+            self.0.insert(name, Instance { lease, vote });
+        }
     }
 
     /// Returns the vote of each instance, or `None` if it is too old.
     fn votes(&self, now: Instant) -> Vec<Option<&LostMembers>> {
-        let is_valid =
-            |instance: &Instance| instance.lease.written_after.is_some_and(|time| now - time <= VOTE_DURATION);
         let existing = self.0.values().filter(|instance| !instance.is_gone(now));
-        existing.map(|instance| is_valid(instance).then_some(&instance.vote)).collect()
+        existing.map(|instance| instance.recent_vote(now)).collect()
     }
 }
 
 impl Instance {
+    /// Returns the vote, unless it may be older than [`VOTE_DURATION`].
+    fn recent_vote(&self, now: Instant) -> Option<&LostMembers> {
+        let written_after = self.lease.written_after?;
+        (now - written_after <= VOTE_DURATION).then_some(&self.vote)
+    }
+
     fn is_gone(&self, now: Instant) -> bool {
         now - self.lease.since > INSTANCE_DURATION
     }
@@ -99,8 +114,8 @@ pub async fn run(
     let mut instances = Instances::default();
     let mut dead = BTreeSet::new();
     while !stop.is_cancelled() {
-        let own = contacts.lost(settings.dead_after);
-        match within(REQUEST_TIMEOUT, exchange_votes(&leases, &own_name, identity, &own)).await {
+        let own_vote = contacts.lost(settings.dead_after);
+        match within(REQUEST_TIMEOUT, exchange_votes(&leases, &own_name, identity, &own_vote)).await {
             Ok(others) => {
                 instances.update(Instant::now(), others.into_iter());
                 if controller.is_leader() {
@@ -109,19 +124,21 @@ pub async fn run(
             }
             Err(error) => tracing::debug!(error, "cannot read or write the votes on which clusters are unreachable"),
         }
-        let now_dead = dead_clusters(&own, &instances.votes(Instant::now()), &dead);
+
+        let now_dead = dead_clusters(&own_vote, &instances.votes(Instant::now()), &dead);
         for cluster in now_dead.symmetric_difference(&dead) {
             let is_dead = now_dead.contains(cluster);
-            match is_dead {
-                true => tracing::warn!(%cluster, "the majority of the instances considers the cluster dead"),
-                false => tracing::info!(%cluster, "the cluster is no longer dead"),
+            if is_dead {
+                tracing::warn!(%cluster, "the majority of the instances considers the cluster dead");
+            } else {
+                tracing::info!(%cluster, "the cluster is no longer dead");
             }
             controller.handle(Observation::MemberDead { cluster: cluster.as_str().into(), is_dead });
         }
         dead = now_dead;
         stop.run_until_cancelled(sleep(PUBLISH_INTERVAL)).await;
     }
-    // An instance that ends without this counts for the majority for another hour.
+    // If the Lease stayed, this instance would count as a voter for another hour.
     _ = timeout(REQUEST_TIMEOUT, leases.delete(&own_name, &DeleteParams::default())).await;
 }
 
@@ -135,24 +152,26 @@ async fn exchange_votes(
     leases: &Api<Lease>,
     own_name: &str,
     identity: &str,
-    own: &LostMembers,
+    own_vote: &LostMembers,
 ) -> kube::Result<Vec<(String, String, LostMembers)>> {
     let lease = json!({
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",
-        "metadata": {"name": own_name, "annotations": {UNREACHABLE_ANNOTATION: json!(own).to_string()}},
+        "metadata": {"name": own_name, "annotations": {UNREACHABLE_ANNOTATION: json!(own_vote).to_string()}},
         "spec": {"holderIdentity": identity, "renewTime": MicroTime(Timestamp::now())},
     });
     leases.patch(own_name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(lease)).await?;
     let list = leases.list(&ListParams::default()).await?;
-    let read = |lease: Lease| {
-        let name = lease.metadata.name.filter(|name| name.starts_with(&lease_name("")) && name != own_name)?;
-        let annotation = lease.metadata.annotations.unwrap_or_default().remove(UNREACHABLE_ANNOTATION)?;
-        // An unreadable vote, perhaps of a newer version, counts as "all clusters are reachable".
-        let vote = serde_json::from_str(&annotation).unwrap_or_default();
-        Some((name, lease.metadata.resource_version.unwrap_or_default(), vote))
-    };
-    Ok(list.items.into_iter().filter_map(read).collect())
+    Ok(list.items.into_iter().filter_map(|lease| read_vote(lease, own_name)).collect())
+}
+
+/// Returns the name, `resourceVersion` and vote of another instance's Lease, or `None` for any other Lease.
+fn read_vote(lease: Lease, own_name: &str) -> Option<(String, String, LostMembers)> {
+    let name = lease.metadata.name.filter(|name| name.starts_with(&lease_name("")) && name != own_name)?;
+    let annotation = lease.metadata.annotations.unwrap_or_default().remove(UNREACHABLE_ANNOTATION)?;
+    // An unreadable vote, perhaps of a newer version, counts as "all clusters are reachable".
+    let vote = serde_json::from_str(&annotation).unwrap_or_default();
+    Some((name, lease.metadata.resource_version.unwrap_or_default(), vote))
 }
 
 /// Deletes the Leases of instances that no longer exist.

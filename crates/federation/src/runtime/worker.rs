@@ -11,7 +11,8 @@ use tokio_util::sync::CancellationToken;
 use super::api::ApiServer;
 use super::metrics::FederateMetrics;
 use super::shared::{SharedController, Work};
-use crate::request::Target;
+use crate::model::ObjectRef;
+use crate::request::{ApiCall, Failure, Response, Target};
 
 /// Maximum number of concurrent requests to one API server. More of them do not make a member cluster faster.
 const MAX_REQUESTS: usize = 8;
@@ -34,15 +35,7 @@ pub async fn run(
         let mut wait = None;
         while open.len() < MAX_REQUESTS && !stop.is_cancelled() {
             match controller.next_work(&target) {
-                Work::Request(key, request) => open.push(async {
-                    // Moves the request into the future.
-                    let key = key;
-                    let request = request;
-                    let start = Instant::now();
-                    let result = api.execute(&key, &request).await;
-                    metrics.count_request(&target, &request, &result, start.elapsed());
-                    (key, result)
-                }),
+                Work::Request(key, request) => open.push(send(&api, &metrics, &target, key, request)),
                 Work::Continue => {
                     // Sends the requests found so far, because examining all objects can take seconds.
                     if let Some(Some((key, result))) = open.next().now_or_never() {
@@ -72,4 +65,18 @@ pub async fn run(
             () = stop.cancelled(), if !stop.is_cancelled() => {}
         }
     }
+}
+
+/// Sends one request and counts it in the metrics. Returns `key` with the result.
+async fn send(
+    api: &ApiServer,
+    metrics: &FederateMetrics,
+    target: &Target,
+    key: ObjectRef,
+    request: ApiCall,
+) -> (ObjectRef, Result<Response, Failure>) {
+    let start = Instant::now();
+    let result = api.execute(&key, &request).await;
+    metrics.count_request(target, &request, &result, start.elapsed());
+    (key, result)
 }

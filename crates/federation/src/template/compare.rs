@@ -85,9 +85,8 @@ struct FieldComparison {
 
 impl FieldComparison {
     fn compare_section(&mut self, name: &str, desired: &Json<'_>, actual: &Json<'_>) {
-        let [desired, actual] =
-            [desired.as_object().and_then(|o| o.get(name)), actual.as_object().and_then(|o| o.get(name))]
-                .map(|field| field.unwrap_or(&Json::Null));
+        let desired = desired.as_object().and_then(|fields| fields.get(name)).unwrap_or(&Json::Null);
+        let actual = actual.as_object().and_then(|fields| fields.get(name)).unwrap_or(&Json::Null);
         self.enter(name, |comparison| comparison.compare(name, desired, actual));
     }
 
@@ -104,31 +103,40 @@ impl FieldComparison {
             (Json::Object(_), Json::Object(_)) if SELECTORS.contains(&name) => {
                 contains(actual, desired) && contains(desired, actual)
             }
-            (Json::Object(fields), Json::Object(others)) => {
-                // `ObjectAsVec::get` is a linear search, and a ConfigMap can have tens of thousands of entries.
-                let index = (others.len() > MAX_SEARCHED_FIELDS).then(|| others.iter().collect::<BTreeMap<_, _>>());
-                for (name, value) in fields.iter() {
-                    let other = index.as_ref().map_or_else(|| others.get(name), |index| index.get(name).copied());
-                    let other = other.unwrap_or(&Json::Null);
-                    self.enter(name, |comparison| comparison.compare(name, value, other));
-                }
-                return;
-            }
-            (Json::Array(elements), Json::Array(others)) => {
+            (Json::Object(fields), Json::Object(actual_fields)) => return self.compare_fields(fields, actual_fields),
+            (Json::Array(elements), Json::Array(actual_elements)) => {
                 if let Some((_, keys)) = KEYED_LISTS.iter().find(|(list, _)| self.has_keyed_lists && *list == name) {
-                    for (index, element) in elements.iter().enumerate() {
-                        let other = find_element(others, index, element, keys).unwrap_or(&Json::Null);
-                        self.enter(&index.to_string(), |comparison| comparison.compare("", element, other));
-                    }
-                    return;
+                    return self.compare_keyed_list(elements, actual_elements, keys);
                 }
-                elements.len() == others.len() && elements.iter().zip(others).all(|(a, b)| contains(b, a))
+                elements.len() == actual_elements.len()
+                    && elements.iter().zip(actual_elements).all(|(desired, actual)| contains(actual, desired))
             }
             _ => desired == actual,
         };
         if !is_equal {
             let path = self.path.clone();
             self.differences.push(Difference { path, desired: desired.into(), actual: actual.into() });
+        }
+    }
+
+    /// Compares each field of the object `desired` with the field of the same name in `actual`.
+    fn compare_fields(&mut self, desired: &ObjectAsVec<'_>, actual: &ObjectAsVec<'_>) {
+        // `ObjectAsVec::get` is a linear search, and a ConfigMap can have tens of thousands of entries.
+        let index = (actual.len() > MAX_SEARCHED_FIELDS).then(|| actual.iter().collect::<BTreeMap<_, _>>());
+        for (name, value) in desired.iter() {
+            let found = match &index {
+                Some(index) => index.get(name).copied(),
+                None => actual.get(name),
+            };
+            self.enter(name, |comparison| comparison.compare(name, value, found.unwrap_or(&Json::Null)));
+        }
+    }
+
+    /// Compares each element of the list `desired` with the element of `actual` that has the same values in `keys`.
+    fn compare_keyed_list(&mut self, desired: &[Json<'_>], actual: &[Json<'_>], keys: &[&'static str]) {
+        for (index, element) in desired.iter().enumerate() {
+            let found = find_element(actual, index, element, keys).unwrap_or(&Json::Null);
+            self.enter(&index.to_string(), |comparison| comparison.compare("", element, found));
         }
     }
 
@@ -153,8 +161,8 @@ fn find_element<'a>(
     desired: &Json<'_>,
     keys: &[&'static str],
 ) -> Option<&'a Json<'a>> {
-    let has_keys = |element: &&Json<'_>| keys.iter().all(|key| element.get(*key) == desired.get(*key));
-    list.get(index).filter(has_keys).or_else(|| list.iter().find(has_keys))
+    let mut candidates = list.get(index).into_iter().chain(list);
+    candidates.find(|element| keys.iter().all(|key| element.get(*key) == desired.get(*key)))
 }
 
 /// Reports whether a value contains nothing but empty objects and lists.

@@ -77,8 +77,9 @@ pub fn has_manager(object: &Json<'_>, manager: &str) -> bool {
 fn managed_spec_fields<'a>(object: &'a Json<'a>) -> impl Iterator<Item = (&'a str, &'a str, &'a Json<'a>)> {
     let entries = object.get("metadata").get("managedFields").as_array().unwrap_or_default();
     entries.iter().map(|entry| {
-        let text = |field: &'static str| entry.get(field).as_str().unwrap_or_default();
-        (text("manager"), text("subresource"), entry.get("fieldsV1").get("f:spec"))
+        let manager = entry.get("manager").as_str().unwrap_or_default();
+        let subresource = entry.get("subresource").as_str().unwrap_or_default();
+        (manager, subresource, entry.get("fieldsV1").get("f:spec"))
     })
 }
 
@@ -90,18 +91,24 @@ pub fn adoption_patch(object: &Value) -> Option<Value> {
     let mut entries = managed_fields(object).to_vec();
     let mut spec = Map::new();
     let mut is_changed = false;
-    let text = |field: &Value| field.as_str().unwrap_or_default().to_owned();
-    let is_foreign = |entry: &Value| is_foreign(&text(&entry["manager"]), &text(&entry["subresource"]));
-    for entry in entries.iter_mut().filter(|entry| is_foreign(entry)) {
+    for entry in &mut entries {
+        let manager = entry["manager"].as_str().unwrap_or_default();
+        let subresource = entry["subresource"].as_str().unwrap_or_default();
+        if !is_foreign(manager, subresource) {
+            continue;
+        }
         let Some(fields) = entry.get_mut("fieldsV1").and_then(Value::as_object_mut) else { continue };
         for name in ["f:data", "f:binaryData"] {
-            is_changed |= fields.remove(name).is_some();
+            if fields.remove(name).is_some() {
+                is_changed = true;
+            }
         }
         if let Some(Value::Object(fields)) = fields.remove("f:spec") {
             is_changed = true;
             unite(&mut spec, fields);
         }
     }
+
     spec.retain(|name, _| !CLUSTER_FIELDS.contains(&name.as_str()));
     if !spec.is_empty() {
         add_fields(&mut entries, FIELD_MANAGER, object, Map::from_iter([("f:spec".to_owned(), spec.into())]));
@@ -118,6 +125,8 @@ pub fn release_patch(object: &Value, federation: Option<&str>) -> Value {
         marks.remove(ADOPTED_ANNOTATION);
     }
     let mut metadata = json!({"labels": {FEDERATION_LABEL: null}, "annotations": marks});
+
+    // The fields of the federation go to `LOCAL_MANAGER`.
     let (ours, mut others): (Vec<Value>, Vec<Value>) =
         managed_fields(object).iter().cloned().partition(|entry| entry["manager"] == FIELD_MANAGER);
     if !ours.is_empty() {
@@ -175,10 +184,12 @@ fn add_fields(entries: &mut Vec<Value>, manager: &str, object: &Value, fields: M
 
 /// Merges the field set `others` into `fields`, recursively. Both have the `fieldsV1` format of `managedFields`.
 fn unite(fields: &mut Map<String, Value>, others: Map<String, Value>) {
-    for (name, other) in others {
-        match (fields.get_mut(&name), other) {
+    for (name, added) in others {
+        match (fields.get_mut(&name), added) {
             (Some(Value::Object(fields)), Value::Object(others)) => unite(fields, others),
-            (_, other) => drop(fields.insert(name, other)),
+            (_, added) => {
+                fields.insert(name, added);
+            }
         }
     }
 }

@@ -11,9 +11,10 @@ impl ApiServer {
     /// Executes [`MemberRequest::FindData`](crate::request::MemberRequest::FindData).
     pub(super) async fn find_data(&self, key: &ObjectRef, claims: &[String]) -> kube::Result<Presence> {
         if key.kind == Kind::Namespace {
-            let has = |kind| self.has_object(kind, &key.name, |_| true);
-            let is_running = has(Kind::Pod).await? || has(Kind::CronJob).await?;
-            return Ok(Presence { has_data: has(Kind::PersistentVolumeClaim).await?, is_running });
+            let is_running =
+                self.has_any(Kind::Pod, &key.name).await? || self.has_any(Kind::CronJob, &key.name).await?;
+            let has_data = self.has_any(Kind::PersistentVolumeClaim, &key.name).await?;
+            return Ok(Presence { has_data, is_running });
         }
         match self.get(key).await {
             Ok(object) if object["metadata"]["deletionTimestamp"].is_null() => {
@@ -24,14 +25,20 @@ impl ApiServer {
             Err(kube::Error::Api(status)) if status.code == 404 => {}
             Err(error) => return Err(error),
         }
-        // A claim that still has an owner is about to be deleted.
-        let is_left = |metadata: &Value| {
-            let name = metadata["name"].as_str().unwrap_or_default().trim_end_matches(|c: char| c.is_ascii_digit());
-            claims.iter().any(|claim| claim == name) && metadata["ownerReferences"][0].is_null()
-        };
-        let has_data =
-            !claims.is_empty() && self.has_object(Kind::PersistentVolumeClaim, &key.namespace, is_left).await?;
+
+        // The object is gone, but the claims of a StatefulSet can outlive it.
+        if claims.is_empty() {
+            return Ok(Presence::default());
+        }
+        let has_data = self
+            .has_object(Kind::PersistentVolumeClaim, &key.namespace, |metadata| is_remaining_claim(metadata, claims))
+            .await?;
         Ok(Presence { has_data, is_running: false })
+    }
+
+    /// Reports whether the namespace has any object of `kind` that is not being deleted.
+    async fn has_any(&self, kind: Kind, namespace: &str) -> kube::Result<bool> {
+        self.has_object(kind, namespace, |_| true).await
     }
 
     /// Reports whether the namespace has an object of `kind` that is not being deleted, and whose metadata match.
@@ -48,4 +55,13 @@ impl ApiServer {
             }
         }
     }
+}
+
+/// Reports whether `metadata` belongs to a claim that a deleted StatefulSet has left behind. `prefixes` are the names of the
+/// set's claims up to their ordinal.
+fn is_remaining_claim(metadata: &Value, prefixes: &[String]) -> bool {
+    let name = metadata["name"].as_str().unwrap_or_default();
+    let without_ordinal = name.trim_end_matches(|character: char| character.is_ascii_digit());
+    // A claim that still has an owner is about to be deleted.
+    prefixes.iter().any(|prefix| prefix == without_ordinal) && metadata["ownerReferences"][0].is_null()
 }

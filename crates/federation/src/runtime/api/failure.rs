@@ -38,22 +38,19 @@ pub fn is_missing(error: &kube::Error) -> bool {
 pub fn classify(error: &kube::Error, operation: Operation) -> Failure {
     match error {
         kube::Error::Api(status) => classify_status(status, operation),
-        kube::Error::BuildRequest(error) => {
-            Failure::Rejected { reason: FailureReason::Invalid, message: shorten(&error.to_string()) }
-        }
+        kube::Error::BuildRequest(error) => rejected(FailureReason::Invalid, &error.to_string()),
         _ => Failure::Unreachable(shorten(&root_cause(error))),
     }
 }
 
 fn classify_status(status: &Status, operation: Operation) -> Failure {
-    let contains = |text: &str| status.message.contains(text);
-    let reject = |reason| Failure::Rejected { reason, message: shorten(&status.message) };
+    let message = status.message.as_str();
     let kind = status.details.as_ref().map_or("", |details| &details.kind);
     let causes = status.details.as_ref().map_or(&[][..], |details| &details.causes);
 
     // Admission webhooks choose the status code and the reason of a rejection.
-    if contains("admission webhook") && contains("denied the request") {
-        return reject(FailureReason::Forbidden);
+    if message.contains("admission webhook") && message.contains("denied the request") {
+        return rejected(FailureReason::Forbidden, message);
     }
     match status.code {
         429 => return Failure::Throttled,
@@ -62,27 +59,27 @@ fn classify_status(status: &Status, operation: Operation) -> Failure {
         }
         // Proxies and load balancers answer with their own pages, for which `kube` invents a reason.
         code if !status.reason.is_empty() && !reason::is_known(&status.reason) => {
-            return Failure::Unreachable(shorten(&format!("unexpected response {code}: {}", status.message)));
+            return Failure::Unreachable(shorten(&format!("unexpected response {code}: {message}")));
         }
         _ => {}
     }
     // These errors have the status code 422 or 500.
-    if NODE_PORT_MESSAGES.into_iter().any(contains) {
-        return Failure::NodePort(shorten(&status.message));
+    if NODE_PORT_MESSAGES.into_iter().any(|text| message.contains(text)) {
+        return Failure::NodePort(shorten(message));
     }
-    if contains("field not declared in schema") {
-        return reject(FailureReason::UnknownField);
+    if message.contains("field not declared in schema") {
+        return rejected(FailureReason::UnknownField, message);
     }
     // An API server accepts some objects in a creation but never in an apply, such as a container with the same port twice.
-    if contains("failed to create typed patch object") {
-        return reject(FailureReason::Invalid);
+    if message.contains("failed to create typed patch object") {
+        return rejected(FailureReason::Invalid, message);
     }
     match (status.code, operation) {
         (403, _) if causes.iter().any(|cause| cause.reason == "NamespaceTerminating") => Failure::NamespaceTerminating,
-        (403, _) if contains("exceeded quota") => reject(FailureReason::QuotaExceeded),
+        (403, _) if message.contains("exceeded quota") => rejected(FailureReason::QuotaExceeded, message),
         // The API server has just started.
-        (403, _) if contains("not yet ready to handle request") => Failure::Throttled,
-        (403, _) => reject(FailureReason::Forbidden),
+        (403, _) if message.contains("not yet ready to handle request") => Failure::Throttled,
+        (403, _) => rejected(FailureReason::Forbidden, message),
         (404, Operation::Create) if kind == "namespaces" => Failure::NoNamespace,
         (404, Operation::Change) => Failure::Stale,
         // Concurrent requests changed the usage of a quota.
@@ -92,13 +89,17 @@ fn classify_status(status: &Status, operation: Operation) -> Failure {
         // The object was replaced by another one with the same name.
         (422, Operation::Change) if causes.iter().any(|cause| cause.field == "metadata.uid") => Failure::Stale,
         // The API server works, but cannot accept this object now.
-        (500, _) if contains("failed calling webhook") || contains("failed to allocate") => {
-            reject(FailureReason::Forbidden)
+        (500, _) if message.contains("failed calling webhook") || message.contains("failed to allocate") => {
+            rejected(FailureReason::Forbidden, message)
         }
-        (408 | 410, _) => Failure::Unreachable(shorten(&status.message)),
-        (400..=499, _) => reject(FailureReason::Invalid),
-        _ => Failure::Unreachable(shorten(&status.message)),
+        (408 | 410, _) => Failure::Unreachable(shorten(message)),
+        (400..=499, _) => rejected(FailureReason::Invalid, message),
+        _ => Failure::Unreachable(shorten(message)),
     }
+}
+
+fn rejected(reason: FailureReason, message: &str) -> Failure {
+    Failure::Rejected { reason, message: shorten(message) }
 }
 
 fn shorten(message: &str) -> String {

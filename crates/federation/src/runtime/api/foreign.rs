@@ -155,7 +155,8 @@ fn is_foreign(kind: &DiscoveredKind, metadata: &Value, federation: &str, searche
     let name = metadata["name"].as_str().unwrap_or_default();
     let has_label = metadata["labels"][FEDERATION_LABEL] == federation;
     // The controller has not necessarily seen objects of other kinds, whose federated object may have been lost.
-    let is_federated = has_label && Kind::ALWAYS_WATCHED.iter().any(|own| kind.is(own.api_version(), own.name()));
+    let is_federated =
+        has_label && Kind::ALWAYS_WATCHED.iter().any(|watched| kind.is(watched.api_version(), watched.name()));
     let is_generated = match (kind.group(), kind.name.as_str()) {
         ("", "ConfigMap") => SYSTEM_CONFIG_MAPS.contains(&name),
         ("", "ServiceAccount") => name == "default",
@@ -177,12 +178,15 @@ fn is_foreign(kind: &DiscoveredKind, metadata: &Value, federation: &str, searche
 /// Reports whether the object has `ownerReferences`, and all of them refer to kinds in `searched`. The search of the
 /// namespace skips such an object, because it examines the owners instead.
 fn has_only_searched_owners(metadata: &Value, searched: &[DiscoveredKind]) -> bool {
-    let is_searched = |owner: &Value| {
-        let [api_version, name] = ["apiVersion", "kind"].map(|field| owner[field].as_str().unwrap_or_default());
-        searched.iter().any(|kind| kind.is(api_version, name))
-    };
     let owners = items(&metadata["ownerReferences"]);
-    !owners.is_empty() && owners.iter().all(is_searched)
+    !owners.is_empty() && owners.iter().all(|owner| is_searched(owner, searched))
+}
+
+/// Reports whether `owner`, an entry of `ownerReferences`, refers to one of the `searched` kinds.
+fn is_searched(owner: &Value, searched: &[DiscoveredKind]) -> bool {
+    let api_version = owner["apiVersion"].as_str().unwrap_or_default();
+    let name = owner["kind"].as_str().unwrap_or_default();
+    searched.iter().any(|kind| kind.is(api_version, name))
 }
 
 fn items(list: &Value) -> &[Value] {

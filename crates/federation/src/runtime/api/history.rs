@@ -41,46 +41,59 @@ impl ApiServer {
             return Err(Failure::Stale);
         }
         // Without the finalizer, nothing would delete the history.
-        match workload["metadata"]["finalizers"].as_array().is_some_and(|list| list.iter().any(|one| one == FINALIZER))
-        {
-            true => self.write_history(kind, key, &workload, status).await.map_err(change_failure),
-            false => Ok(()),
+        let finalizers = workload["metadata"]["finalizers"].as_array();
+        if !finalizers.is_some_and(|finalizers| finalizers.iter().any(|finalizer| finalizer == FINALIZER)) {
+            return Ok(());
         }
+        self.write_history(kind, key, &workload, status).await.map_err(change_failure)
     }
 
+    /// Writes the history of the workload `key`. `kind` is the kind of its revisions.
     async fn write_history(&self, kind: Kind, key: &ObjectRef, workload: &Value, status: &Value) -> kube::Result<()> {
-        let key_of = |revision: &Value| ObjectRef::new(kind, &key.namespace, text(&revision["metadata"]["name"]));
         let collection = objects(&ObjectRef::new(kind, &key.namespace, ""));
-        let mut older = self.list(collection.list(&owned_by(text(&workload["metadata"]["uid"])))).await?.items;
+        let uid = text(&workload["metadata"]["uid"]);
+        let mut older = self.list(collection.list(&owned_by(uid))).await?.items;
         older.sort_by_key(number);
+
+        // After a rollback, the revision of the current template exists already, and only gets the highest number.
         let mut desired = revision(kind, key, workload);
-        let existing = older.extract_if(.., |one| one["metadata"]["name"] == desired["metadata"]["name"]).next();
-        let highest = older.last().map_or(0, number).saturating_add(1).max(existing.as_ref().map_or(0, number));
+        let position = older.iter().position(|revision| revision["metadata"]["name"] == desired["metadata"]["name"]);
+        let existing = position.map(|position| older.remove(position));
+        let next_number = older.last().map_or(0, number).saturating_add(1);
+        let highest = next_number.max(existing.as_ref().map_or(0, number));
         match kind {
             Kind::ReplicaSet => desired["metadata"]["annotations"][REVISION_ANNOTATION] = json!(highest.to_string()),
             _ => desired["revision"] = json!(highest),
         }
-        let changeable = |one: &Value| json!({"metadata": {"annotations": one["metadata"]["annotations"]}, "revision": one["revision"]});
         let newest = match existing {
             None => self.send(collection.create(&PostParams::default(), desired.to_string().into_bytes())).await?,
-            Some(existing) => match merge_patch(&changeable(&existing), &changeable(&desired)) {
+            Some(existing) => match merge_patch(&mutable_fields(&existing), &mutable_fields(&desired)) {
                 Some(mut patch) => {
                     copy_version(&existing, &mut patch);
-                    self.merge(&key_of(&existing), &patch).await?
+                    self.merge(&revision_key(kind, key, &existing), &patch).await?
                 }
                 None => existing,
             },
         };
+
         let limit = workload["spec"]["revisionHistoryLimit"].as_u64().unwrap_or(10) as usize;
         for expired in older.drain(..older.len().saturating_sub(limit)) {
-            self.send(collection.delete(&key_of(&expired).name, &DeleteParams::background())).await?;
+            self.send(collection.delete(text(&expired["metadata"]["name"]), &DeleteParams::background())).await?;
         }
+
         if kind == Kind::ReplicaSet {
-            for (set, status) in older.iter().map(|set| (set, &Value::Null)).chain([(&newest, status)]) {
-                if let Some(patch) = merge_patch(&set["status"], &replica_set_status(set, status)) {
-                    self.merge_status(&key_of(set), &json!({"status": patch})).await?;
-                }
+            for set in &older {
+                self.write_replica_set_status(key, set, &Value::Null).await?;
             }
+            self.write_replica_set_status(key, &newest, status).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the [status](replica_set_status) of `set`, a ReplicaSet of the Deployment `key`, if it has changed.
+    async fn write_replica_set_status(&self, key: &ObjectRef, set: &Value, deployment: &Value) -> kube::Result<()> {
+        if let Some(patch) = merge_patch(&set["status"], &replica_set_status(set, deployment)) {
+            self.merge_status(&revision_key(Kind::ReplicaSet, key, set), &json!({"status": patch})).await?;
         }
         Ok(())
     }
@@ -100,6 +113,16 @@ fn revision_kind(workload: Kind) -> Option<Kind> {
         Kind::StatefulSet | Kind::DaemonSet => Some(CONTROLLER_REVISION),
         _ => None,
     }
+}
+
+/// Returns the key of `revision`, an object of `kind` in the history of `workload`.
+fn revision_key(kind: Kind, workload: &ObjectRef, revision: &Value) -> ObjectRef {
+    ObjectRef::new(kind, &workload.namespace, text(&revision["metadata"]["name"]))
+}
+
+/// Returns the fields of a revision that can change after its creation: its annotations and its number.
+fn mutable_fields(revision: &Value) -> Value {
+    json!({"metadata": {"annotations": revision["metadata"]["annotations"]}, "revision": revision["revision"]})
 }
 
 /// Returns the object for the current pod template of `workload`, without its number.
@@ -134,23 +157,28 @@ fn revision(kind: Kind, key: &ObjectRef, workload: &Value) -> Value {
 
 /// Returns the status of the ReplicaSet `set`. `deployment` is the status of its Deployment if it is the newest, else `null`.
 fn replica_set_status(set: &Value, deployment: &Value) -> Value {
-    let count = |field: &str| deployment[field].as_u64().unwrap_or(0);
+    let replicas = deployment["replicas"].as_u64().unwrap_or(0);
+    let updated = deployment["updatedReplicas"].as_u64().unwrap_or(0);
     // Any pod of an older template may be among the ready ones.
-    let old = count("replicas").saturating_sub(count("updatedReplicas"));
-    // The API server omits these fields if they are 0.
-    let new = |field: &str| Some(count(field).saturating_sub(old)).filter(|count| *count > 0);
+    let old = replicas.saturating_sub(updated);
+    let ready = deployment["readyReplicas"].as_u64().unwrap_or(0).saturating_sub(old);
+    let available = deployment["availableReplicas"].as_u64().unwrap_or(0).saturating_sub(old);
     json!({
         "observedGeneration": set["metadata"]["generation"],
-        "replicas": count("updatedReplicas"),
-        "readyReplicas": new("readyReplicas"),
-        "availableReplicas": new("availableReplicas"),
+        "replicas": updated,
+        // The API server omits these fields if they are 0.
+        "readyReplicas": (ready > 0).then_some(ready),
+        "availableReplicas": (available > 0).then_some(available),
     })
 }
 
 /// Returns the number of a revision in `kubectl rollout history`.
 fn number(revision: &Value) -> u64 {
-    let annotation = || revision["metadata"]["annotations"][REVISION_ANNOTATION].as_str()?.parse().ok();
-    revision["revision"].as_u64().or_else(annotation).unwrap_or(0)
+    // A ControllerRevision has a field for the number, and a ReplicaSet has an annotation.
+    if let Some(number) = revision["revision"].as_u64() {
+        return number;
+    }
+    text(&revision["metadata"]["annotations"][REVISION_ANNOTATION]).parse().unwrap_or(0)
 }
 
 fn owned_by(uid: &str) -> ListParams {
