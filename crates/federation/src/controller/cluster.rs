@@ -7,6 +7,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde_json::Value;
 
+use super::failed::{Failed, backoff};
 use super::queue::{Priority, WorkQueue};
 use crate::federated::{FederatedObject, is_copy};
 use crate::model::{ClusterLabels, HashMap, Kind, MemberObject, ObjectRef, Revision, in_namespace};
@@ -98,17 +99,6 @@ pub struct Progress {
     pub unserved_since: Option<Timestamp>,
     /// True if the cluster lacks the kind of a custom resource, or no operator has given the copy a status in time.
     pub lacks_operator: bool,
-}
-
-/// Retry state of an object whose requests to a member cluster have failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failed {
-    /// Reason and message for users; `None` if the request will probably succeed soon.
-    pub problem: Option<(String, String)>,
-    /// Last error.
-    pub error: String,
-    pub attempts: u32,
-    pub retry_at: Timestamp,
 }
 
 /// Field that the controller wrote and that somebody in the member cluster then changed back.
@@ -268,9 +258,4 @@ impl PodCapacity {
             self.unready_since = None;
         }
     }
-}
-
-/// Returns a delay that doubles with each attempt. `attempts` starts with 1.
-pub fn backoff((first, longest): (Duration, Duration), attempts: u32) -> Duration {
-    first.saturating_mul(1 << (attempts - 1).min(20)).min(longest)
 }

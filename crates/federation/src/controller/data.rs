@@ -3,9 +3,10 @@
 //! State is created only in a cluster that its [`DataRecord`] names. The first record follows a search of the members, so an
 //! existing database is not started a second time elsewhere. From then on, the [layout](crate::layout) keeps the object there.
 
+use super::Controller;
 use super::cluster::MemberState;
+use super::failed::MAX_SILENT_FAILURES;
 use super::step::{MemberCopy, Step};
-use super::{Controller, MAX_SILENT_FAILURES};
 use crate::annotations::{DataRecord, START_EMPTY_ANNOTATION};
 use crate::federated::FederatedObject;
 use crate::layout::Assignment;

@@ -3,12 +3,13 @@
 use jiff::Timestamp;
 use serde_json::json;
 
+use super::Controller;
 use super::cluster::{MAX_REVERTS, MemberState};
+use super::kinds::CLUSTER_KINDS_ANNOTATION;
 use super::placement::Unassigned;
 use super::step::{MemberCopy, Step};
-use super::{CLUSTER_KINDS_ANNOTATION, Controller};
 use crate::federated::{FederatedObject, is_copy};
-use crate::model::{FEDERATION_LABEL, Kind, Mark, MemberObject, ObjectRef};
+use crate::model::{Kind, Mark, MemberObject, ObjectRef};
 use crate::report::{DATA_LOST, PropagationState};
 use crate::request::{MemberRequest, Precondition, Refusal};
 use crate::template::{Difference, Variant};
@@ -20,8 +21,8 @@ impl Controller {
     /// Decides what to do next with the object `key` in the member cluster `name`: send a request, wait, or nothing. `now`
     /// tells whether delays and temporary replica limits have expired.
     pub(super) fn member_step(&self, now: Timestamp, name: &str, cluster: &MemberState, key: &ObjectRef) -> Step {
-        if *key == self.record_key {
-            return self.record_step(cluster);
+        if *key == self.record.key {
+            return self.record.member_step(&self.guard, cluster, &self.settings.federation);
         }
         if *key == self.own_namespace_key {
             return self.own_namespace_step(cluster);
@@ -39,13 +40,12 @@ impl Controller {
             return if is_wanted { refusal_step(key.kind, *refusal) } else { Step::Settled };
         }
         // The federation API may have a new object that takes over the copy of a deleted one.
-        let is_unknown = self.kinds.as_ref().is_some_and(|kinds| kinds.get(&key.kind) == Some(&false));
-        if !cluster.is_listed(key.kind) || is_unknown {
+        if !cluster.is_listed(key.kind) || self.kinds.awaits_list(key.kind) {
             return Step::Wait;
         }
 
         let object = cluster.objects.get(key);
-        let has_tombstone = self.matching_tombstone(name, object).is_some();
+        let has_tombstone = object.is_some_and(|object| self.tombstones.matching(name, object).is_some());
         match federated {
             None => match object {
                 Some(object) if has_tombstone => self.removal_step(now, name, cluster, object),
@@ -78,7 +78,7 @@ impl Controller {
         let Some(object) = cluster.objects.get(&federated.key) else {
             return if is_assigned { self.creation_step(copy) } else { Step::Settled };
         };
-        let has_tombstone = self.matching_tombstone(name, Some(object)).is_some();
+        let has_tombstone = self.tombstones.matching(name, object).is_some();
         // A custom resource cannot be stopped, so one that has moved needs the attention of its user.
         let is_maintained = assignment.maintains(name) && !(federated.is_stateful && kind.is_custom());
         if has_tombstone && (!is_assigned || kind.runs_once()) {
@@ -110,7 +110,7 @@ impl Controller {
         // `signpost.dev/propagate: "false"` shows that the user expects no copy.
         let cause = match federated.omission {
             Some(cause) if !self.namespace_of(key).is_some_and(FederatedObject::has_local_placement) => cause,
-            None if self.is_unlisted(key.kind) && !federated.has_local_placement() => {
+            None if self.kinds.is_excluded(key.kind) && !federated.has_local_placement() => {
                 &format!("{} is not listed in {CLUSTER_KINDS_ANNOTATION}", key.kind.qualified_plural())
             }
             Some(_) | None => return None,
@@ -138,7 +138,7 @@ impl Controller {
         let key = &object.key;
         let is_orphaned = match self.federated.get(key).filter(|federated| is_copy(object, federated)) {
             Some(federated) => federated.is_orphaned || federated.has_orphan_finalizer(),
-            None => self.matching_tombstone(name, Some(object)).is_some_and(|tombstone| tombstone.is_orphaned),
+            None => self.tombstones.matching(name, object).is_some_and(|tombstone| tombstone.is_orphaned),
         };
         let is_adopted = object.mark.as_ref().is_none_or(|mark| mark.is_adopted);
         // The deletion of a CustomResourceDefinition would also delete the member's own objects of that kind.
@@ -154,7 +154,7 @@ impl Controller {
 
     /// Returns the step that deletes a member's Namespace, provided that it contains only objects of the federation.
     fn namespace_removal_step(&self, now: Timestamp, name: &str, cluster: &MemberState, object: &MemberObject) -> Step {
-        let mut kinds = self.watched.iter().copied().filter(|kind| kind.resource().is_namespaced);
+        let mut kinds = self.kinds.watched().iter().copied().filter(|kind| kind.resource().is_namespaced);
         if let Some(kind) = kinds.find(|kind| !cluster.is_listed(*kind)) {
             // The Namespace may contain objects of this kind, perhaps because the list is forbidden.
             let is_late = cluster.unavailable_since(kind).is_some_and(|since| now >= since + self.settings.dead_after);
@@ -188,8 +188,8 @@ impl Controller {
 
     /// Reports whether `copy` in the member `name` has no federated object, and nothing is going to delete it.
     fn is_orphan(&self, name: &str, copy: &MemberObject) -> bool {
-        let is_known = self.federated.contains_key(&copy.key) || self.is_withdrawn(copy.key.kind);
-        !is_known && !copy.is_deleted && self.matching_tombstone(name, Some(copy)).is_none()
+        let is_known = self.federated.contains_key(&copy.key) || self.kinds.is_withdrawn(copy.key.kind);
+        !is_known && !copy.is_deleted && self.tombstones.matching(name, copy).is_none()
     }
 
     /// Returns the step that brings `object`, which has the name of `copy`, up to date.
@@ -312,7 +312,7 @@ impl Controller {
             return Some(if is_lost { Step::problem(DATA_LOST, message) } else { Step::Wait });
         }
         let Some(mark) = object.mark.as_ref().filter(|_| is_copy(object, federated)) else {
-            let is_earlier = self.matching_tombstone(copy.name, Some(object)).is_some();
+            let is_earlier = self.tombstones.matching(copy.name, object).is_some();
             if is_earlier || self.adopts(federated) || defect!(ForeignObjectTaken) {
                 return None;
             }
@@ -415,39 +415,6 @@ impl Controller {
             template_hash: federated.template.hash.clone(),
             is_adopted,
         }
-    }
-
-    /// Returns the step that saves `needed_record`, the revision of the latest object deletion, in a member's ConfigMap. If
-    /// the federation API later has a lower revision than the member, the API was restored from a backup.
-    fn record_step(&self, cluster: &MemberState) -> Step {
-        let recorded = self.guard.own_record();
-        if !cluster.is_available(Kind::ConfigMap)
-            || self.needed_record <= cluster.recorded
-            || recorded < self.needed_record
-        {
-            return Step::Settled;
-        }
-        let key = self.record_key.clone();
-        let mut metadata = json!({
-            "name": &*key.name,
-            "namespace": &*key.namespace,
-            "labels": {FEDERATION_LABEL: self.settings.federation},
-        });
-        let object = cluster.objects.get(&key);
-        match object {
-            Some(object) => {
-                metadata["uid"] = json!(&*object.uid);
-                metadata["resourceVersion"] = json!(object.revision.to_string());
-            }
-            None => metadata["resourceVersion"] = json!("1"),
-        }
-        let data = json!({"revision": recorded.to_string()});
-        let record = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
-        Step::send(if object.is_some() {
-            MemberRequest::Update { object: record }
-        } else {
-            MemberRequest::Create { object: record }
-        })
     }
 
     /// Returns the step that creates the controller's own namespace in a member, if it is missing.

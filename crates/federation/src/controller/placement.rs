@@ -46,7 +46,7 @@ impl Controller {
     pub(super) fn assignment<'a>(&'a self, federated: &'a FederatedObject) -> Result<Assignment<'a>, Unassigned> {
         let key = &federated.key;
         let placement = federated.placement.as_ref().map_err(|_| Unassigned::InvalidObject)?;
-        if self.is_unlisted(key.kind) {
+        if self.kinds.is_excluded(key.kind) {
             return Ok(Assignment::default());
         }
 
@@ -124,7 +124,7 @@ impl Controller {
     /// Queues the objects of matching kinds that have a matching [dependency](FederatedObject::dependencies).
     pub(super) fn push_dependents(&mut self, is_dependency: impl Fn(&ObjectRef) -> bool, is_kind: fn(Kind) -> bool) {
         let candidates =
-            self.watched.iter().filter(|kind| is_kind(**kind)).flat_map(|kind| keys_of(&self.federated, *kind));
+            self.kinds.watched().iter().filter(|kind| is_kind(**kind)).flat_map(|kind| keys_of(&self.federated, *kind));
         let dependents = candidates.filter(|key| self.federated[*key].dependencies.iter().any(&is_dependency));
         let keys: Vec<ObjectRef> = dependents.cloned().collect();
         for key in &keys {
@@ -135,14 +135,7 @@ impl Controller {
     /// Reports whether the object is meant to stay in the federation API.
     pub(super) fn is_local(&self, federated: &FederatedObject) -> bool {
         let is_local = federated.has_local_placement() && !defect!(LocalObjectCopied);
-        is_local || self.is_unlisted(federated.key.kind)
-    }
-
-    /// Reports whether this is a cluster-scoped kind that the operator has not listed in `signpost.dev/cluster-kinds`.
-    pub(super) fn is_unlisted(&self, kind: Kind) -> bool {
-        !kind.resource().is_namespaced
-            && kind != Kind::Namespace
-            && !self.cluster_kinds.contains(&kind.qualified_plural())
+        is_local || self.kinds.is_excluded(federated.key.kind)
     }
 
     /// Reports whether the copy of `key` in the member `name` would cost something, and the next objects of the application
@@ -228,14 +221,14 @@ impl Controller {
                 continue;
             }
 
-            let objects = self.discovered_kinds().flat_map(|kind| in_namespace(&self.federated, kind, &name));
+            let objects = self.kinds.discovered().flat_map(|kind| in_namespace(&self.federated, kind, &name));
             let keys: Vec<ObjectRef> = objects.map(|object| object.key.clone()).collect();
             self.push_dependents(|service| service.namespace == name, Kind::is_webhook);
             match layout {
                 Some(layout) => self.layouts.insert(name, layout),
                 None => self.layouts.remove(&name),
             };
-            self.queue.push(&namespace, Priority::Resync);
+            self.federation_api.queue.push(&namespace, Priority::Resync);
             for key in &keys {
                 self.push_everywhere(key, Priority::Resync);
             }
@@ -245,7 +238,7 @@ impl Controller {
     /// Computes the layout of the Namespace `key`. Returns `None` if it does not exist or has an invalid annotation.
     fn compute_layout(&self, key: &ObjectRef) -> Option<NamespaceLayout> {
         let namespace = self.federated.get(key).filter(|namespace| namespace.placement.is_ok())?;
-        let kinds = self.watched.iter().filter(|kind| affects_layout(**kind));
+        let kinds = self.kinds.watched().iter().filter(|kind| affects_layout(**kind));
         let objects: Vec<_> = kinds.flat_map(|kind| in_namespace(&self.federated, *kind, &key.name)).collect();
         let clusters = self.clusters_for(&key.name);
         Some(NamespaceLayout::new(namespace, &objects, |dependency| self.federated.contains_key(dependency), &clusters))

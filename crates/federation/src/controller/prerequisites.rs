@@ -90,7 +90,7 @@ impl Controller {
             self.is_assigned(resource, name) && cluster.copy_of(resource).is_none_or(|copy| !copy.has_operator)
         })?;
         // A workload with rights in the whole cluster may be the operator itself.
-        let kinds = self.discovered_kinds().filter(|kind| kind.is_cluster_role_binding());
+        let kinds = self.kinds.discovered().filter(|kind| kind.is_cluster_role_binding());
         let mut subjects =
             kinds.flat_map(|kind| keys_of(&self.federated, kind)).flat_map(|key| &self.federated[key].accounts);
         let may_be_operator = subjects.any(|account| workload.accounts.contains(account));
@@ -100,7 +100,7 @@ impl Controller {
     /// Returns the custom resources of a namespace that have had an operator in some member. Autoscalers are left out, because
     /// their operator may need the workload first.
     pub(super) fn served_resources<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a FederatedObject> {
-        let kinds = self.watched.iter().filter(|kind| kind.is_custom() && !kind.is_autoscaler());
+        let kinds = self.kinds.watched().iter().filter(|kind| kind.is_custom() && !kind.is_autoscaler());
         kinds
             .flat_map(move |kind| in_namespace(&self.federated, *kind, namespace))
             .filter(|resource| resource.has_operator && !resource.is_deleted)
