@@ -1,6 +1,7 @@
 //! Tests that call the library: the configuration, the sources, and their effect on answers.
 
 mod abuse;
+mod annotations;
 #[path = "../case_runner/mod.rs"]
 mod case_runner;
 mod cases;
