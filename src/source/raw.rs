@@ -22,19 +22,22 @@ use signpost_kube::{EncodedObject, ObjectName};
 
 /// Prefix of Signpost's annotations.
 const ANNOTATION_PREFIX: &str = "signpost.dev/";
-/// Annotations of `signpost federate`, without the prefix. Copies have the first four. The others reach a member if the same
-/// manifests are also applied there.
-const FEDERATION_ANNOTATIONS: [&str; 10] = [
+/// Annotations of `signpost federate`, without the prefix. It writes the first five to members. The others reach a member if
+/// the same manifests are also applied there.
+const FEDERATION_ANNOTATIONS: [&str; 13] = [
     "adopted",
+    "released-by",
     "source-revision",
     "source-uid",
     "template-hash",
     "adopt",
+    "cluster-order",
     "clusters",
     "on-cluster-loss",
     "on-delete",
     "propagate",
     "spread",
+    "start-empty",
 ];
 /// Prefixes of the annotations of ExternalDNS: since its version 0.22, and before. The first one takes precedence.
 const EXTERNAL_DNS_PREFIXES: [&str; 2] = ["external-dns.kubernetes.io/", "external-dns.alpha.kubernetes.io/"];

@@ -25,9 +25,15 @@ fn a_service_is_converted_completely() {
 
 #[test]
 fn the_annotations_of_the_federation_cause_no_note() {
-    for (name, notes) in
-        [("source-uid", 0), ("source-revision", 0), ("template-hash", 0), ("adopted", 0), ("source", 1)]
-    {
+    for (name, notes) in [
+        ("source-uid", 0),
+        ("source-revision", 0),
+        ("template-hash", 0),
+        ("adopted", 0),
+        ("released-by", 0),
+        ("start-empty", 0),
+        ("source", 1),
+    ] {
         let patch = format!("metadata: {{annotations: {{signpost.dev/{name}: a}}}}");
         assert_eq!(good_service(&patch, &cluster(ExportRule::All, &[])).1.len(), notes, "{name}");
     }
