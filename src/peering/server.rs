@@ -235,15 +235,15 @@ impl PeerServer {
         crate::system::set_acknowledgement_timeout((&socket).into(), 2 * SEND_TIMEOUT).ok()?;
         let config = self.config.load().config.clone();
         let peering = config.peering.as_ref()?;
-        let reader_keys = PinnedKeys::new(peering.readers.keys().cloned().collect());
+        let key_verifier = PinnedKeys::new(peering.readers.keys().cloned().collect());
 
-        match reader_keys.acceptor(&peering.identity.key).accept(socket).into_fallible().await {
+        match key_verifier.acceptor(&peering.identity.key).accept(socket).into_fallible().await {
             Ok(socket) => {
-                let (key, cluster) = peering.readers.get_key_value(reader_keys.presented()?)?;
+                let (key, cluster) = peering.readers.get_key_value(key_verifier.presented()?)?;
                 Some((socket, PeerReader { address, key: key.clone(), cluster: cluster.clone() }))
             }
             Err((error, socket)) => {
-                let (reason, message) = explain_failed_handshake(&error, &reader_keys, &peering.identity);
+                let (reason, message) = explain_failed_handshake(&error, &key_verifier, &peering.identity);
                 self.record_refusal(reason, Some(address), &message);
                 // Closing a socket with unread data resets the connection, and the client would lose the TLS alert.
                 let _ = timeout(CLOSE_TIME, socket.take(MAX_HEADER_SIZE.into()).read_to_end(&mut Vec::new())).await;
@@ -356,7 +356,7 @@ impl PeerServer {
             if requested_at.elapsed() >= CATCH_UP_INTERVAL {
                 self.request_relist(requested_at);
             }
-            // The versions can advance without a change of the copy, so the driver must be asked to record them.
+            // The versions can advance without a change of the copy, so the task that writes it must be asked to record them.
             self.copy.progress_requested.notify_one();
             sleep(CATCH_UP_INTERVAL).await;
         }
@@ -445,20 +445,22 @@ async fn wait_until_displaced(pending: &mut ConnectionPermit) {
     displaced.await;
 }
 
-/// Returns the reason and the log message for a TLS handshake that has failed with `error`. `reader_keys` has checked the
-/// client's key in this handshake, and `identity` is that of this instance.
+/// Returns the reason and the log message for a TLS handshake that has failed with `error`. `key_verifier` remembers the
+/// key that the client has presented in this handshake, and `identity` is that of this instance.
 fn explain_failed_handshake(
     error: &io::Error,
-    reader_keys: &PinnedKeys,
+    key_verifier: &PinnedKeys,
     identity: &PeerIdentity,
 ) -> (PeerRefusal, String) {
-    if let Some(key) = reader_keys.rejected() {
+    if let Some(key) = key_verifier.rejected() {
         // A valid key has 60 characters, but the client can send a longer one.
         (PeerRefusal::UnknownKey, format!("no cluster has the key {key:.60} in `peer.keys`"))
     } else if is_own_key_rejected(error) {
         let PeerIdentity { cluster, key } = identity;
-        let message =
-            format!("it rejects this instance's key {}; add that to `peer.keys` of {cluster} there", key.public);
+        let message = format!(
+            "the reader rejects this instance's key {}; add it to `peer.keys` of {cluster} in the reader's configuration",
+            key.public
+        );
         (PeerRefusal::OwnKeyRejected, message)
     } else {
         (PeerRefusal::Handshake, error.to_string())

@@ -164,7 +164,7 @@ fn keys_can_be_rotated_and_a_removed_or_unknown_one_gets_nothing() {
     reconfigure(&reader, &first, &third);
     put_service(&pair.api, "shop", 3, true);
     expect_status(&reader, &format!("its key {first} is not in `peer.keys` of cluster-1"));
-    expect_log(&replica, &format!("it rejects this instance's key {first}"));
+    expect_log(&replica, &format!("the reader rejects this instance's key {first}"));
     has_address(&reader, 2).unwrap();
     edit(&replica, &first, &format!("{first}, {third}"));
     reconfigure(&replica, "1.key", "3.key");
