@@ -14,6 +14,11 @@ use signpost_core::random::Random;
 
 /// Number of samples that one sampler takes per second, if it has enough answers.
 const SAMPLES_PER_SECOND: u32 = 32;
+/// Number of samples within one second after which the blocks grow, each time by [`BLOCK_GROWTH`]. Blocks are sized for
+/// the rate of the previous second, so twice the intended number shows that the rate has risen.
+const SAMPLES_UNTIL_GROWTH: u32 = 2 * SAMPLES_PER_SECOND;
+/// Factor by which the blocks grow. Growth is exponential, so even a flood causes only a few hundred samples.
+const BLOCK_GROWTH: u32 = 4;
 const MAX_QUEUED_SAMPLES: usize = 1_024;
 /// Number of octets that are copied from an answer: enough for the question and the first records.
 const MAX_SAMPLE_OCTETS: usize = 512;
@@ -112,6 +117,7 @@ impl AnswerSampler {
         if self.countdown == 0 { Some(self.take_sample()) } else { None }
     }
 
+    /// Resets the counters, and sizes the blocks so that the previous second's rate gives [`SAMPLES_PER_SECOND`] samples.
     #[cold]
     #[inline(never)]
     fn start_second(&mut self, second: u64) {
@@ -123,18 +129,21 @@ impl AnswerSampler {
         self.start_block((expected / SAMPLES_PER_SECOND).max(1));
     }
 
+    /// Counts the current answer as the sample of its block (a run of consecutive answers), and chooses the next sample.
+    /// Returns its weight, which is the number of answers in the block.
     #[cold]
     #[inline(never)]
     fn take_sample(&mut self) -> u32 {
         let weight = self.block_size;
         self.samples += 1;
         self.answers = self.answers.saturating_add(weight);
-        // A sudden flood must not fill the queue.
-        let is_too_dense = self.samples.is_multiple_of(2 * SAMPLES_PER_SECOND);
-        self.start_block(if is_too_dense { weight.saturating_mul(4) } else { weight });
+        // A sudden flood must not fill the queue. `start_second` resets `samples` and the size of the blocks.
+        let is_too_dense = self.samples.is_multiple_of(SAMPLES_UNTIL_GROWTH);
+        self.start_block(if is_too_dense { weight.saturating_mul(BLOCK_GROWTH) } else { weight });
         weight
     }
 
+    /// Chooses a random sample among the `size` answers that follow the rest of the current block.
     fn start_block(&mut self, size: u32) {
         let position = 1 + self.random.below(size);
         self.countdown = self.block_rest.saturating_add(position);

@@ -245,12 +245,16 @@ impl ServedCluster {
     }
 }
 
-/// Writer of a [`ClusterCopy`]. It takes most objects from the index, and stores the others itself.
+/// Last valid version of an object that exists; `None` if the [`CopyWriter`] has none. Readers then keep their own one.
+type LastValidVersion = Option<Object>;
+
+/// Writer of a [`ClusterCopy`], the encoded objects that are streamed to other clusters. It takes most objects from the
+/// index, from which this instance builds its own answers, and stores the others itself.
 pub struct CopyWriter {
     copy: Arc<ClusterCopy>,
-    /// Objects that the index cannot provide: directives, load reports and ACME updates. `None` marks an object of any kind
-    /// that was invalid in the last list. Readers keep their last valid version of such an object.
-    unindexed: BTreeMap<(ObjectKind, ObjectKey), Option<Object>>,
+    /// Objects that the index cannot provide: directives, load reports, ACME updates, and objects of any kind that were
+    /// invalid in the last list.
+    unindexed: BTreeMap<(ObjectKind, ObjectKey), LastValidVersion>,
     /// Objects whose lines the next call of [`CopyWriter::publish`] encodes again.
     changed: BTreeSet<(ObjectKind, ObjectKey)>,
 }
@@ -277,7 +281,7 @@ impl CopyWriter {
             // The index has this valid version, so the object no longer needs a mark as invalid.
             Update::Apply(object) if kind.indexed().is_some() => self.remove_unindexed(kind, object.key()),
             Update::Apply(object) => {
-                // Tenants can create any number of load reports. Other kinds are exempt, so that a drain is never dropped.
+                // Tenants can create any number of load reports. Other kinds are exempt, so that no drain directive is lost.
                 let exceeds_limit = kind.is_load()
                     && self.unindexed.len() >= limit
                     && !self.unindexed.contains_key(&(kind, object.key()));
@@ -300,8 +304,8 @@ impl CopyWriter {
         }
     }
 
-    /// Replaces this writer's entries of `kind` with a new list from the API server, which consists of `valid_objects` and
-    /// the objects with `invalid_keys`. Marks the old and the new entries as changed.
+    /// Replaces the entries of `kind` in `unindexed` after a new list from the API server, which consists of
+    /// `valid_objects` and the objects with `invalid_keys`. Adds the keys of all old and new entries to `changed`.
     fn record_list(&mut self, kind: ObjectKind, valid_objects: &[Object], invalid_keys: &[ObjectKey]) {
         let mut previous =
             BTreeMap::from_iter(self.unindexed.extract_if(.., |(stored_kind, _), _| *stored_kind == kind));
@@ -309,23 +313,23 @@ impl CopyWriter {
             let last_valid_version = previous.remove(&(kind, key.clone())).flatten();
             self.insert_unindexed(kind, key.clone(), last_valid_version);
         }
-        // The valid objects of other kinds are in the index.
+        // If the index stores this kind, `encode_object` reads the valid objects from there.
         if kind.indexed().is_none() {
             for object in valid_objects {
                 self.insert_unindexed(kind, object.key(), Some(object.clone()));
             }
         }
+        // The remaining old entries were deleted or have a valid version now.
         self.changed.extend(previous.into_keys());
     }
 
-    /// Stores an object that the index cannot provide, and marks it as changed so that readers get it. `None` stands for an
-    /// object that exists, but of which this writer has no valid version.
-    fn insert_unindexed(&mut self, kind: ObjectKind, key: ObjectKey, object: Option<Object>) {
+    /// Stores an object that the index cannot provide, and adds its key to `changed` so that readers get it.
+    fn insert_unindexed(&mut self, kind: ObjectKind, key: ObjectKey, object: LastValidVersion) {
         self.unindexed.insert((kind, key.clone()), object);
         self.changed.insert((kind, key));
     }
 
-    /// Removes this writer's entry for an object, if it has one, and then marks the object as changed.
+    /// Removes the entry of an object from `unindexed`, if it has one, and then adds its key to `changed`.
     fn remove_unindexed(&mut self, kind: ObjectKind, key: ObjectKey) {
         let id = (kind, key);
         if self.unindexed.remove(&id).is_some() {

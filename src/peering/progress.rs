@@ -97,7 +97,8 @@ fn list_result(
     }
     let has_list = progress.lists > 0;
     if status.is_missing(kind) {
-        // An API server that is starting also answers with status 404. The source counts a list only for the second one.
+        // An API server that is starting also answers with status 404. The source therefore counts an empty
+        // list only after the second such answer.
         return Some(if has_list { KindState::NotInstalled } else { KindState::NotFound });
     }
     match (has_list, progress.error) {

@@ -19,13 +19,15 @@ pub struct Subscription {
     ballots: Receiver<Arc<WrittenBallot>>,
     /// Last ballot that was sent for each instance, the oldest first. The reader remembers the same ones.
     known_ballots: VecDeque<Arc<WrittenBallot>>,
-    /// Time of the next heartbeat; `None` before the first block.
+    /// True once the first block, which names the cluster, has been returned.
+    has_started: bool,
+    /// Time of the next heartbeat; `None` until the first call of `next_block` schedules one.
     next_heartbeat: Option<Instant>,
     /// Status of the source that reads the own cluster. Heartbeats report its last contact with the API server.
     status: Arc<SourceStatus>,
 }
 
-/// Ballot that an instance has just written to its Lease: the name of the Lease, and its annotations.
+/// Ballot (probe results) that an instance has just written to its Lease: the name of the Lease, and its annotations.
 pub(super) struct WrittenBallot {
     pub instance: String,
     pub annotations: BTreeMap<String, String>,
@@ -59,34 +61,49 @@ impl Subscription {
         status: Arc<SourceStatus>,
     ) -> Subscription {
         let initial_lists = Box::new(pack(initial_lines));
-        Subscription { initial_lists, changes, ballots, known_ballots: VecDeque::new(), next_heartbeat: None, status }
+        Subscription {
+            initial_lists,
+            changes,
+            ballots,
+            known_ballots: VecDeque::new(),
+            has_started: false,
+            next_heartbeat: None,
+            status,
+        }
     }
 
     /// Waits for the next block to send to the reader. No block is lost if the call is cancelled.
     ///
-    /// If several are ready, the order is: ballots, the initial lists, a heartbeat, changes.
+    /// If several are ready, the order is: ballots (probe results), the initial lists, a heartbeat, changes.
     pub async fn next_block(&mut self) -> Result<Bytes, StreamEnd> {
-        // Ballots expire within seconds, so they overtake other data. Only the first block precedes them, because it names
-        // the cluster.
-        let is_first_block = self.next_heartbeat.is_none();
-        let ballot_goes_first = !is_first_block && !self.ballots.is_empty();
         // The first heartbeat is due as soon as the initial lists are sent.
         let next_heartbeat = *self.next_heartbeat.get_or_insert_with(Instant::now);
-        if !ballot_goes_first && let Some(block) = self.initial_lists.next() {
+
+        // Ballots expire within seconds, so they overtake other data. Only the first block precedes them, because it names
+        // the cluster.
+        if self.has_started && !self.ballots.is_empty() {
+            let ballot = self.ballots.recv().await?;
+            return Ok(pack_line(&self.remember_and_diff_ballot(ballot)));
+        }
+        self.has_started = true;
+        if let Some(block) = self.initial_lists.next() {
             return Ok(block);
         }
 
+        // `biased` checks the branches from top to bottom.
         let line = tokio::select! {
             biased;
             ballot = self.ballots.recv() => self.remember_and_diff_ballot(ballot?),
-            () = sleep_until(next_heartbeat), if !ballot_goes_first => {
+            () = sleep_until(next_heartbeat) => {
                 self.next_heartbeat = Some(Instant::now() + HEARTBEAT_INTERVAL);
-                let contact_age = self.status.now() - self.status.last_contact().unwrap_or_default();
+                // Streams only start after a contact with the own API server, so the default is not used.
+                let last_api_contact = self.status.last_contact().unwrap_or_default();
+                let contact_age = self.status.now() - last_api_contact;
                 StreamLine::Heartbeat { contact_age_ms: contact_age.as_millis() as u64 }
             }
-            block = self.changes.recv(), if !ballot_goes_first => return Ok(block?),
+            block = self.changes.recv() => return Ok(block?),
         };
-        Ok(pack(vec![line.encode()]).next().expect("one line makes one block"))
+        Ok(pack_line(&line))
     }
 
     /// Remembers `ballot` as the last one of its instance, and returns its line for the reader.
@@ -108,4 +125,9 @@ impl Subscription {
         }
         StreamLine::Ballot { instance: ballot.instance.clone(), changes }
     }
+}
+
+/// Compresses `line` into a block of its own.
+fn pack_line(line: &StreamLine) -> Bytes {
+    pack(vec![line.encode()]).next().expect("one line makes one block")
 }

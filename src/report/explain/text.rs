@@ -114,14 +114,20 @@ impl fmt::Display for ExplainedService {
         writeln!(f)?;
 
         let ServiceDetails { health, directives, loads, contacts } = &self.details;
-        let origins =
+        // The origin of a candidate lists the Kubernetes objects through which its cluster serves a host name.
+        let objects_by_cluster =
             self.candidates.iter().filter_map(|candidate| Some((&candidate.cluster, candidate.origin.as_ref()?)));
-        let origins: Vec<_> = origins.collect();
-        if origins.is_empty() && health.is_empty() && directives.is_empty() && loads.is_empty() && contacts.is_empty() {
+        let objects_by_cluster: Vec<_> = objects_by_cluster.collect();
+        if objects_by_cluster.is_empty()
+            && health.is_empty()
+            && directives.is_empty()
+            && loads.is_empty()
+            && contacts.is_empty()
+        {
             return Ok(());
         }
-        for (cluster, origin) in origins {
-            writeln!(f, "objects    {cluster}: {origin}")?;
+        for (cluster, objects) in objects_by_cluster {
+            writeln!(f, "objects    {cluster}: {objects}")?;
         }
         for contact in contacts {
             writeln!(f, "contact    {contact}")?;

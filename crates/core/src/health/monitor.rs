@@ -739,37 +739,41 @@ impl HealthMonitor {
         key: &FederatedKey,
         backend: &ClusterBackend,
         ip: IpAddr,
-        hostname: &BalancerNameLookup<'_>,
+        lookup_name: &BalancerNameLookup<'_>,
     ) -> Health {
         if self.failing == 0 {
             return Health::Up;
         }
-        if let Some(health) = self.known_health(key, backend, ip, hostname) {
+        if let Some(health) = self.known_health(key, backend, ip, lookup_name) {
             return health;
         }
-        let is_probed = self.counted_states(key, backend, ip, hostname).next().is_some();
+        let is_probed = self.counted_states(key, backend, ip, lookup_name).next().is_some();
         if !is_probed {
             return Health::Up;
         }
-        let best_known = backend.ingress.iter().filter_map(|ip| self.known_health(key, backend, *ip, hostname)).min();
+        let best_known =
+            backend.ingress.iter().filter_map(|ip| self.known_health(key, backend, *ip, lookup_name)).min();
         match best_known {
             None | Some(Health::Up) => Health::Up,
             Some(Health::Suspect | Health::Down) => Health::Suspect,
         }
     }
 
-    /// Returns the worst verdict that counts for one IP address of a backend. Returns `None` if there is no verdict, or if
-    /// the address is up although nobody is known to reach it.
+    /// Returns the worst health among the probes of one IP address of a backend, without those that the service `key`
+    /// ignores (see [`counts_for`](Self::counts_for)).
+    ///
+    /// Returns `None` if nothing is known: there is no such probe, or all are up only for lack of a known failure. That is
+    /// the case if this instance has never reached the address and no cluster votes up.
     fn known_health(
         &self,
         key: &FederatedKey,
         backend: &ClusterBackend,
         ip: IpAddr,
-        hostname: &BalancerNameLookup<'_>,
+        lookup_name: &BalancerNameLookup<'_>,
     ) -> Option<Health> {
         let mut worst = Health::Up;
         let mut is_reachable = false;
-        for state in self.counted_states(key, backend, ip, hostname) {
+        for state in self.counted_states(key, backend, ip, lookup_name) {
             worst = worst.max(state.health());
             is_reachable |= state.is_reachable();
         }
@@ -782,9 +786,10 @@ impl HealthMonitor {
         key: &FederatedKey,
         backend: &ClusterBackend,
         ip: IpAddr,
-        hostname: &BalancerNameLookup<'_>,
+        lookup_name: &BalancerNameLookup<'_>,
     ) -> impl Iterator<Item = &AddressState> {
-        let addresses = probes_of(key, backend, self.cluster_name(backend), ip, hostname).map(|(address, _)| address);
+        let addresses =
+            probes_of(key, backend, self.cluster_name(backend), ip, lookup_name).map(|(address, _)| address);
         addresses.filter(|address| self.counts_for(key, address)).filter_map(|address| self.state(&address))
     }
 
@@ -794,10 +799,10 @@ impl HealthMonitor {
         key: &FederatedKey,
         backend: &ClusterBackend,
         ip: IpAddr,
-        hostname: &BalancerNameLookup<'_>,
+        lookup_name: &BalancerNameLookup<'_>,
     ) -> bool {
         let mut has_shared_probe = false;
-        for (address, _) in probes_of(key, backend, self.cluster_name(backend), ip, hostname) {
+        for (address, _) in probes_of(key, backend, self.cluster_name(backend), ip, lookup_name) {
             if address.service.is_some() || !self.counts_for(key, &address) {
                 continue;
             }

@@ -25,7 +25,7 @@ use self::pending::PendingUpdate;
 pub use self::policy::{ClusterPolicy, SlicePolicy};
 use self::service_store::ServiceStore;
 use self::slices::SliceKey;
-use super::hosts::{HostObjects, is_address_in_use, is_unexposed};
+use super::hosts::{HostObjects, is_lost_address_in_use, is_unexposed};
 use super::journal::Journal;
 use super::kind::{IndexedKind, ObjectKind};
 use super::mcs_objects::McsObjects;
@@ -258,7 +258,7 @@ impl ClusterObjects {
         self.exports.expire(now);
         self.imports.expire(now);
         for key in paced(self.hosts.tick(now)) {
-            let is_in_use = is_address_in_use(&key, self);
+            let is_in_use = is_lost_address_in_use(&key, self);
             self.hosts.end_grace(&key, is_in_use, now);
         }
         self.with_changed_hosts(sorted_unique_paced(pending.changed), &[])

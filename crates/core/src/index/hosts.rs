@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use foldhash::quality::FixedState;
 
-pub(super) use self::gateway_services::{gateway_notes, is_address_in_use, is_unexposed};
+pub(super) use self::gateway_services::{gateway_notes, is_lost_address_in_use, is_unexposed};
 use self::links::Links;
 use self::listeners::{Gateways, claimed_names, listener_names, share_address};
 pub(super) use self::owners::HostRules;

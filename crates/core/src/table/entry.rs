@@ -6,6 +6,9 @@
 //!
 //! Comments write names as `H.C.S.N.Z`: hostname of a pod, cluster, service, namespace, zone.
 //!
+//! The ladder ranks clusters in five steps from working to failing (`routing::ladder`). An address is suspect if its health
+//! is between up and down.
+//!
 //! Numbers are little-endian, offsets count from the start of the entry, and lengths in octets are in parentheses.
 //!
 //! # General layout
@@ -96,11 +99,25 @@ use crate::settings::AnswerMode;
 
 /// Encoded length in octets of a candidate (one cluster that has the service), without its addresses and ports.
 const CANDIDATE_OCTETS: usize = 25;
-/// Offsets of fields within an encoded candidate (one cluster that has the service).
+
+// Offsets of fields within the head of an entry.
+const KIND_AT: usize = 1;
+const CANDIDATE_COUNT_AT: usize = 2;
+
+// Offsets of fields within an encoded candidate. The module's documentation describes the fields.
+const CLUSTER_AT: usize = 0;
+const WEIGHT_AT: usize = 2;
+const FLAGS_AT: usize = 4;
+const SHED_SHARE_AT: usize = 5;
+const COUNTS_AT: usize = 6;
 const PORTS_AT: usize = 10;
 const ADDRESSES_AT: usize = 14;
 const HEALTH_AT: usize = 18;
+const SUSPECTS_AT: usize = 19;
 const GROUP_AT: usize = 21;
+const DRAIN_SHARE_AT: usize = 23;
+const ROUTING_FLAGS_AT: usize = 24;
+
 /// Maximum number of candidates (clusters) of a uniform service, the common case that is stored in a compact layout.
 pub(crate) const MAX_UNIFORM_CANDIDATES: usize = 8;
 
@@ -141,7 +158,7 @@ impl<'a> ServiceEntry<'a> {
     /// Wraps the octets of a table entry. Returns `None` if they describe a namespace instead of a service.
     #[inline]
     pub(super) fn new(octets: &'a [u8]) -> Option<ServiceEntry<'a>> {
-        (octets[1] != NAMESPACE).then_some(ServiceEntry(octets))
+        (octets[KIND_AT] != NAMESPACE).then_some(ServiceEntry(octets))
     }
 
     #[inline]
@@ -170,13 +187,13 @@ impl<'a> ServiceEntry<'a> {
     /// Reports whether several candidates (clusters that have the service) have the same address.
     #[inline]
     pub(crate) fn shares_addresses(self) -> bool {
-        self.0[1] & !(WITH_SETTINGS | WITH_GROUPS) == SERVICE_WITH_SHARED_ADDRESSES
+        self.0[KIND_AT] & !(WITH_SETTINGS | WITH_GROUPS) == SERVICE_WITH_SHARED_ADDRESSES
     }
 
     /// Reports whether an `order` or priorities divide the clusters into groups, leave some out, or give them shares.
     #[inline]
     pub(crate) fn has_groups(self) -> bool {
-        self.0[1] & WITH_GROUPS != 0
+        self.0[KIND_AT] & WITH_GROUPS != 0
     }
 
     /// Reports whether the key `clients` gives some clients another order.
@@ -208,7 +225,7 @@ impl<'a> ServiceEntry<'a> {
     /// Reports whether the active group has shares, and each of its ready clusters has a compact entry for the fast path.
     #[inline]
     pub(crate) fn has_share_entries(self) -> bool {
-        self.0[1] & WITH_SHARE_ENTRIES != 0
+        self.0[KIND_AT] & WITH_SHARE_ENTRIES != 0
     }
 
     /// Returns the weight and the offset of each [share entry](ServiceEntry::has_share_entries).
@@ -237,7 +254,7 @@ impl<'a> ServiceEntry<'a> {
     /// Returns the service's own settings, or `None` if those of its zone apply, as they do for all compact entries.
     #[inline]
     pub(crate) fn settings(self) -> Option<ServiceSettings> {
-        (self.0[1] & WITH_SETTINGS != 0).then(|| self.read_settings())
+        (self.0[KIND_AT] & WITH_SETTINGS != 0).then(|| self.read_settings())
     }
 
     #[cold]
@@ -255,7 +272,7 @@ impl<'a> ServiceEntry<'a> {
     /// Returns the offset of the list of candidates (clusters) in an entry that does not have the compact layout.
     #[inline]
     fn candidates_at(self) -> usize {
-        name_end(self.0) + if self.0[1] & WITH_SETTINGS == 0 { 0 } else { SETTINGS_OCTETS }
+        name_end(self.0) + if self.0[KIND_AT] & WITH_SETTINGS == 0 { 0 } else { SETTINGS_OCTETS }
     }
 
     /// Reports whether the service is uniform: so simple that an answer only has to order its clusters.
@@ -265,33 +282,33 @@ impl<'a> ServiceEntry<'a> {
     /// addresses are different, and none is suspect. Clusters may be down or drained while another one works.
     #[inline]
     pub fn is_uniform(self) -> bool {
-        self.0[1] & !(WITH_STATES | WITH_UNREADY | WITH_GROUPS) == UNIFORM_SERVICE
+        self.0[KIND_AT] & !(WITH_STATES | WITH_UNREADY | WITH_GROUPS) == UNIFORM_SERVICE
     }
 
     /// Reports whether this is a host name whose clusters are like those of a [uniform](ServiceEntry::is_uniform) service,
     /// but have gateways instead of clusterIPs. The gateways have the same address families, with any number of addresses.
     #[inline]
     pub fn has_uniform_gateways(self) -> bool {
-        debug_assert_ne!(self.0[1], REFERENCE);
+        debug_assert_ne!(self.0[KIND_AT], REFERENCE);
         self.is_behind_gateways()
     }
 
     /// Reports whether the entry has uniform gateways, or is a reference to a candidate set.
     #[inline]
     pub(crate) fn is_behind_gateways(self) -> bool {
-        self.0[1] & WITH_GATEWAYS != 0
+        self.0[KIND_AT] & WITH_GATEWAYS != 0
     }
 
     /// Reports whether the entry has the compact layout. It is used for uniform services and uniform gateways.
     #[inline]
     fn is_compact(self) -> bool {
-        self.0[1] & !(WITH_STATES | WITH_UNREADY | WITH_GATEWAYS | WITH_GROUPS) == UNIFORM_SERVICE
+        self.0[KIND_AT] & !(WITH_STATES | WITH_UNREADY | WITH_GATEWAYS | WITH_GROUPS) == UNIFORM_SERVICE
     }
 
     /// Reports whether the entry has the compact layout, and one of its clusters is unready.
     #[inline]
     pub(crate) fn has_unready(self) -> bool {
-        self.0[1] & WITH_UNREADY != 0
+        self.0[KIND_AT] & WITH_UNREADY != 0
     }
 
     /// Returns for each cluster in a compact entry whether it can serve all clients, and whether it can serve its own. Yields
@@ -304,13 +321,13 @@ impl<'a> ServiceEntry<'a> {
     /// Reports whether the service is uniform (ready clusters with equal weights and ports) and no cluster sheds its load.
     #[inline]
     pub(crate) fn is_uniform_without_load(self) -> bool {
-        self.0[1] & !WITH_GROUPS == UNIFORM_SERVICE
+        self.0[KIND_AT] & !WITH_GROUPS == UNIFORM_SERVICE
     }
 
     /// Reports whether a cluster in a compact entry is unready or sheds load.
     #[inline]
     pub(crate) fn has_states(self) -> bool {
-        self.0[1] & WITH_STATES != 0
+        self.0[KIND_AT] & WITH_STATES != 0
     }
 
     /// Returns the weight of each cluster in a compact entry, where all weights are equal. A weight of 0 is returned as 1:
@@ -405,7 +422,7 @@ impl<'a> ServiceEntry<'a> {
 
     #[inline]
     pub(crate) fn len(self) -> usize {
-        usize::from(u16_at(self.0, 2))
+        usize::from(u16_at(self.0, CANDIDATE_COUNT_AT))
     }
 
     #[inline]
@@ -453,10 +470,10 @@ impl<'a> ServiceEntry<'a> {
         let overloaded = if shedding.overloaded { flag::OVERLOADED } else { 0 };
 
         let mut fields = [0; CANDIDATE_OCTETS];
-        fields[..2].copy_from_slice(&self.0[at + 2 + 2 * n..][..2]);
-        fields[2..4].copy_from_slice(&self.0[at..at + 2]);
-        fields[4..6].copy_from_slice(&[ready | flag::EXPOSED | overloaded, shedding.fraction]);
-        fields[6..PORTS_AT].copy_from_slice(&counts);
+        fields[CLUSTER_AT..WEIGHT_AT].copy_from_slice(&self.0[at + 2 + 2 * n..][..2]);
+        fields[WEIGHT_AT..FLAGS_AT].copy_from_slice(&self.0[at..at + 2]);
+        fields[FLAGS_AT..COUNTS_AT].copy_from_slice(&[ready | flag::EXPOSED | overloaded, shedding.fraction]);
+        fields[COUNTS_AT..PORTS_AT].copy_from_slice(&counts);
         fields[PORTS_AT..ADDRESSES_AT].copy_from_slice(&ports.to_le_bytes());
         fields[ADDRESSES_AT..HEALTH_AT].copy_from_slice(&addresses.to_le_bytes());
         fields[HEALTH_AT] = ingress_flags;

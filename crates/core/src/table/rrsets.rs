@@ -8,6 +8,10 @@ use std::net::IpAddr;
 use crate::dns::wire::record::{MAX_ADDITIONAL_ADDRESSES, MAX_RRSET_OCTETS, RR_HEADER, append_record};
 use crate::dns::wire::{QUESTION_POINTER, read_u16, rtype};
 
+// Offsets of fields within a record whose owner is a pointer (RFC 1035 section 4.1.3).
+const TTL_AT: usize = 6;
+const RDLENGTH_AT: usize = 10;
+
 /// RRsets that the zone file has at one name.
 #[derive(Debug, Clone, Default)]
 pub struct PreparedRrsets {
@@ -61,14 +65,14 @@ impl PreparedRrsets {
     /// Returns the RDATA of the first record.
     pub fn first_rdata<'a>(&'a self, rrset: &PreparedRrset) -> &'a [u8] {
         let body = self.body(rrset);
-        let length = usize::from(read_u16(body, 10));
+        let length = usize::from(read_u16(body, RDLENGTH_AT));
         &body[RR_HEADER..RR_HEADER + length]
     }
 
     /// Returns the TTL of the first record.
     pub fn first_ttl(&self, rrset: &PreparedRrset) -> u32 {
         let body = self.body(rrset);
-        u32::from(read_u16(body, 6)) << 16 | u32::from(read_u16(body, 8))
+        u32::from(read_u16(body, TTL_AT)) << 16 | u32::from(read_u16(body, TTL_AT + 2))
     }
 
     /// Returns the RRsets for the additional section of an answer with `rrset`, each in wire form with its record count.
@@ -76,8 +80,9 @@ impl PreparedRrsets {
         let mut rest =
             &self.octets[rrset.additional_at as usize..(rrset.additional_at + rrset.additional_length) as usize];
         std::iter::from_fn(move || {
-            let (&[high, low, count], following) = rest.split_first_chunk()?;
-            let (records, following) = following.split_at(usize::from(u16::from_be_bytes([high, low])));
+            // Each RRset is stored as the length of its records (2 octets, big-endian), their number (1), and the records.
+            let (&[length_high, length_low, count], following) = rest.split_first_chunk()?;
+            let (records, following) = following.split_at(usize::from(u16::from_be_bytes([length_high, length_low])));
             rest = following;
             Some((records, u16::from(count)))
         })

@@ -101,6 +101,8 @@ impl Tombstones {
     }
 
     /// Returns the ConfigMap which records that `cluster` has missed the deletion of `federated`.
+    ///
+    /// Its key `orphan` is true if the cluster's copy must stay and no longer be managed, instead of being deleted.
     pub fn config_map(&self, cluster: &str, federated: &FederatedObject) -> Value {
         let key = &federated.key;
         json!({

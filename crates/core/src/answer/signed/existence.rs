@@ -8,6 +8,9 @@ use crate::dns::wire::{Question, rtype};
 use crate::routing::{Scratch, TieBreaker};
 use crate::table::{ClientContext, PinnedTable, Zone};
 
+/// Label `)\255` in wire form. It sorts just before `*`, so it starts the owner of the record that denies a wildcard.
+const LABEL_BEFORE_WILDCARD: &[u8; 3] = b"\x02)\xFF";
+
 /// Stores the types of the name for which `search` has found no data in `types`.
 ///
 /// Resolvers deny all other types without asking, so the list must be complete. It must not have the queried type, which
@@ -43,10 +46,10 @@ fn may_be_listed(rtype: u16, qtype: u16) -> bool {
 /// Reports whether the name of `search` has records of its type.
 fn has_records(search: ZoneSearch<'_, '_, '_>, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> bool {
     let ZoneSearch { table, zone, query, qtype, .. } = search;
-    let has_challenge = qtype == rtype::TXT
+    let has_acme_challenge = qtype == rtype::TXT
         && zone.accepts_updates
         && table.challenges().get(query.name()).is_some_and(|values| !values.is_empty());
-    if has_challenge {
+    if has_acme_challenge {
         return true;
     }
     match search.run(scratch, tie_breaker) {
@@ -79,18 +82,22 @@ pub fn closest_encloser(
     encloser
 }
 
-/// Returns the priority of a name that exists or matches a wildcard, or of the owner that denies a wildcard.
+/// Returns the priority of `owner` in the cache of signatures and in the budget for signing. Names from the zone file or
+/// the clusters are [`NameClass::Stored`]. The others are [`NameClass::Invented`]: clients can make up any number of them.
+///
+/// `owner` exists, matches a wildcard, or owns the record that denies a wildcard.
 #[cold]
 pub fn classify(table: &PinnedTable<'_>, zone: &Zone, client_context: ClientContext<'_>, owner: &[u8]) -> NameClass {
-    // Each encloser has one denial of its wildcard, so that record is as frequent as the encloser.
-    let name = owner.strip_prefix(b"\x02)\xFF").unwrap_or(owner);
+    // There is only one denial of `*.NAME` for each NAME, whatever clients ask. It therefore gets the class of NAME.
+    let name = owner.strip_prefix(LABEL_BEFORE_WILDCARD).unwrap_or(owner);
     let relative = without_apex(name, zone);
+    // Only services have names of ports, clusters and pods below them. A zone with `schema: hosts` has none.
     let is_below_service = !zone.has_hosts() && is_below_service(table, zone, name);
-    let is_challenge = zone.accepts_updates && table.challenges().get(name).is_some();
+    let is_acme_challenge = zone.accepts_updates && table.challenges().get(name).is_some();
     let is_stored = relative.is_empty()
         || zone.node(name).is_some()
         || is_service(table, zone, name)
-        || is_challenge
+        || is_acme_challenge
         || is_below_service
         || table.has_namespace(zone, if zone.has_hosts() { name } else { relative }, client_context);
     if is_stored { NameClass::Stored } else { NameClass::Invented }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::listeners::has_tls;
 use super::owners::ClusterRules;
 use super::parts::{PartElsewhere, missing_part};
-use super::paths::{Attachment, GatewayPort, Path, backend_fault, broken_port, is_below_minimum};
+use super::paths::{Attachment, GatewayPort, Path, backend_fault, broken_port_reason, is_below_minimum};
 use crate::index::cluster::ClusterObjects;
 use crate::model::probe_spec::{GRPC_HEALTH_SERVICE, ProbeMethod, ProbeSpec, RequestKind, is_grpc_route};
 use crate::model::{
@@ -158,7 +158,7 @@ impl<'a> BackendBuilder<'a> {
     /// The paths with the best grade decide about readiness, addresses and annotations. Others can only add ports and
     /// faults.
     fn gateway_backend(&mut self, paths: Vec<&Path<'a>>, services: &[ServiceKey]) -> Option<ClusterBackend> {
-        // A redirect is always ready, so it must not hide the failure of the application.
+        // A redirect is always ready, so it would hide the failure of the application. It counts only if there is none.
         let mut best_paths = paths.clone();
         best_paths.retain(|path| path.rule.has_backends() || !self.has_application);
         let grade = best_paths.iter().map(|path| path.grade).max()?;
@@ -169,7 +169,7 @@ impl<'a> BackendBuilder<'a> {
         let unready = first
             .unready
             .clone()
-            .or_else(|| broken_port(&paths, &self.ports_elsewhere))
+            .or_else(|| broken_port_reason(&paths, &self.ports_elsewhere))
             .or_else(|| paths.iter().find_map(|path| path.failing_rule.clone()));
         let routes = sorted_unique(paths.iter().map(|path| path.route.key.clone()));
 
@@ -279,7 +279,8 @@ impl<'a> BackendBuilder<'a> {
         let of_gateway = best_path.gateway.and_then(|gateway| annotated_probe(&gateway.annotations));
         let mut probe = of_gateway.or_else(|| self.zone_probe.cloned())?;
         let ProbeMethod::Request(request) = &mut probe.method else { return Some(probe) };
-        // Requests to an application without endpoints would only delay its return by the hold time.
+        // Requests to an application without endpoints would fail. After its recovery, the failed probe would then keep it
+        // out of answers for the hold time.
         if best_path.grade == Grade::WithoutEndpoints {
             return None;
         }

@@ -249,11 +249,12 @@ pub(super) fn has_gateway_label(key: &ServiceKey, objects: &ClusterObjects) -> b
     GatewayService::read(key, objects).is_some_and(|service| service.stored.gateway.is_some())
 }
 
-/// Reports whether the last addresses of a Gateway or Ingress still work, although its status has lost them. They do if
-/// one of the gateway's Services has such an address and ready pods.
-pub(in crate::index) fn is_address_in_use(key: &StoredKey, objects: &ClusterObjects) -> bool {
+/// Reports whether an address that the status of a Gateway or Ingress has lost is still in use: one of the gateway's
+/// Services has it, and has ready pods. During the grace period, the stored object's `addresses` are the lost ones.
+pub(in crate::index) fn is_lost_address_in_use(key: &StoredKey, objects: &ClusterObjects) -> bool {
     match key {
         StoredKey::Route(key) => {
+            // Ingresses are stored as routes, and are the only routes with addresses in their status.
             let Some(ingress) = objects.hosts().routes.get(key) else { return false };
             let search = ServiceSearch { objects, gateway: None, ports: &ingress.ports };
             search.has_ready_service_at(&ingress.addresses)

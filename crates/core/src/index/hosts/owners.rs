@@ -1,6 +1,8 @@
 //! Decision among the claims of all clusters on a host name.
 //!
-//! Among the routes that the zone's `claims` allow, the oldest one decides which namespace owns the name. Routes of this
+//! A [`Claim`] is a route's request for a name. The zone's setting `claims` is a list of permissions for such requests.
+//!
+//! Among the routes that this setting allows, the oldest one decides which namespace owns the name. Routes of this
 //! namespace count in all clusters ("namespace sameness"). The status of a route has no effect on ownership, so that the
 //! failure of an application or Gateway never passes a name to another namespace.
 //!
@@ -144,9 +146,9 @@ impl HostRules {
         claims: &mut Vec<Claim<'_>>,
         notes: &mut Vec<Note>,
     ) {
-        let name = Name::parse(host.as_str()).expect("a host name is a valid domain name");
+        let domain_name = Name::parse(host.as_str()).expect("a host name is a valid domain name");
         let mut refused = Vec::new();
-        claims.retain_mut(|claim| match self.check_permission(claim, host, &name, zone) {
+        claims.retain_mut(|claim| match self.restrict_to_permitted(claim, host, &domain_name, zone) {
             Ok(()) => true,
             Err(reason) => {
                 refused.push((claim.has_backends, claim.note(reason)));
@@ -155,8 +157,8 @@ impl HostRules {
         });
         self.remove_gateway_services(host, claims, notes);
 
-        // Routes with backends come first. Each cluster states the age of its own routes, so registered clusters come
-        // after configured ones. Names break ties, so that all instances agree.
+        // Routes with backends come first. A cluster could forge the age of its routes, so clusters that a Secret has
+        // added come after those of the configuration file. Names break ties, so that all instances agree.
         claims.sort_by_cached_key(|Claim { cluster, route, has_backends, .. }| {
             let cluster = &self.clusters[cluster.index()];
             let age = (cluster.is_registered, route.created_at);
@@ -183,13 +185,13 @@ impl HostRules {
         }
     }
 
-    /// Checks whether annotations, classes and the zone's `claims` permit a route to publish `host`, which is `name` as
-    /// a domain name. Parents that may not publish it are removed from the route.
-    fn check_permission(
+    /// Removes from the route of `claim` the parents through which it may not publish `host`. Fails if an annotation, a
+    /// class or the zone's setting `claims` forbids the route to publish it at all. `domain_name` is `host` in parsed form.
+    fn restrict_to_permitted(
         &self,
         claim: &mut Claim<'_>,
         host: &HostName,
-        name: &Name,
+        domain_name: &Name,
         zone: Option<&ZoneConfig>,
     ) -> Result<(), Reason> {
         if claim.route.annotations.excludes(host) {
@@ -202,7 +204,8 @@ impl HostRules {
         claim.remove_excluded_parents(host, zone)?;
         let cluster = &self.clusters[claim.cluster.index()].name;
         let namespace = &claim.route.key.namespace;
-        check_claim(&zone.claims, &zone.name, name, Claimant { cluster, namespace })
+        let permissions = &zone.claims;
+        check_claim(permissions, &zone.name, domain_name, Claimant { cluster, namespace })
     }
 
     /// Removes the claims that a gateway's own Service makes with the annotation `hostname`, if a route or Ingress with

@@ -465,10 +465,13 @@ fn load_balancer_port(
     if is_exposed && !is_taken { default_port } else { port }
 }
 
-/// Returns the listener's fault for a port that none of the `paths` through one gateway serves, although another
-/// cluster serves it (`ports_elsewhere`). Clients then use that port. A port that is broken in all clusters is
-/// harmless, for example while its listener waits for the first certificate.
-pub(super) fn broken_port(paths: &[&Path<'_>], ports_elsewhere: &[NonZeroU16]) -> Option<Reason> {
+/// Returns why a gateway is unready for a host name because of a broken port, if it is. `paths` are the name's routes
+/// through this gateway, and `ports_elsewhere` are the ports on which other clusters serve the name.
+///
+/// A port counts if its listener has a fault, no other of the `paths` serves it, and another cluster does. Clients can
+/// then rely on the port, and would fail here. A port that is broken in all clusters is no reason to prefer another one,
+/// for example while its listener waits for the first certificate.
+pub(super) fn broken_port_reason(paths: &[&Path<'_>], ports_elsewhere: &[NonZeroU16]) -> Option<Reason> {
     for (port, reason) in paths.iter().flat_map(|path| &path.broken_ports) {
         if ports_elsewhere.contains(port) && !paths.iter().any(|path| path.serves(*port)) {
             return Some(reason.clone());
@@ -517,8 +520,8 @@ pub(super) fn backend_fault(route: &Route, rule: &RouteRule, objects: &ClusterOb
         return None;
     }
 
-    // A fault of a port is more exact than "no ready endpoint". A missing port comes first, because it leaves the
-    // better grade.
+    // A fault of a port is more exact than "no ready endpoint". A missing port replaces an unready one, because the
+    // path gets the grade of its best backend.
     let mut port_fault = None;
     for RouteBackend { service, port } in &rule.backends {
         match (objects.services.port_state(service, port.as_ref()), port.clone()) {

@@ -35,7 +35,8 @@ struct RequestShare {
     has_requests: bool,
     /// Positions of the paths that get requests which this path also matches.
     rivals: Vec<usize>,
-    /// Ready share of the weight of the first important branch in which it is below [`MIN_READY_PERCENT`].
+    /// Ready share of the weight of the first branch in which it is below [`MIN_READY_PERCENT`]. Only branches that match
+    /// all requests or have several backends count.
     low_percent: Option<u64>,
     /// See [`Path::served_matches`].
     served_matches: Vec<u32>,

@@ -3,7 +3,8 @@
 use std::num::NonZero;
 
 use super::{
-    ADDRESSES_AT, AddressSpan, AddressSpans, CANDIDATE_OCTETS, GROUP_AT, HEALTH_AT, PORTS_AT, UNREADY, u16_at, u32_at,
+    ADDRESSES_AT, AddressSpan, AddressSpans, CANDIDATE_OCTETS, CLUSTER_AT, COUNTS_AT, DRAIN_SHARE_AT, FLAGS_AT,
+    GROUP_AT, HEALTH_AT, PORTS_AT, ROUTING_FLAGS_AT, SHED_SHARE_AT, SUSPECTS_AT, UNREADY, WEIGHT_AT, u16_at, u32_at,
 };
 use crate::load::Shedding;
 use crate::location::{DistanceRank, Proximity};
@@ -41,7 +42,8 @@ pub(crate) mod flag {
 
 /// Flags about the ingress (load balancer) addresses of a candidate, which is one cluster that has the service.
 pub(super) mod ingress_flag {
-    // Bits 0 and 1 are set if all IPv4 or all IPv6 addresses are down, see `PerFamily::to_bits`.
+    /// Two bits that are set if all IPv4 or all IPv6 addresses are down, see `PerFamily::to_bits`.
+    const DOWN: u8 = 0b11;
 
     // A cluster has two candidates if external and internal clients get different addresses.
     pub const EXTERNAL_ONLY: u8 = 1 << 2;
@@ -53,8 +55,9 @@ pub(super) mod ingress_flag {
     pub const GATEWAY: u8 = 1 << 5;
     /// Position of two bits for [`IngressHealth::port_up`](super::IngressHealth::port_up).
     pub const PORT_UP_SHIFT: u8 = 6;
-    /// Bits that follow from verdicts.
-    pub const VERDICTS: u8 = 0b11 | 0b11 << PORT_UP_SHIFT;
+    pub const PORT_UP: u8 = 0b11 << PORT_UP_SHIFT;
+    /// Bits that follow from the results of health probes.
+    pub const VERDICTS: u8 = DOWN | PORT_UP;
 }
 
 /// Group of a cluster that the `order` of the service does not list.
@@ -168,12 +171,12 @@ impl PerFamily {
 impl CandidateEntry {
     #[inline]
     pub fn cluster(self) -> ClusterId {
-        ClusterId(u16_at(&self.fields, 0))
+        ClusterId(u16_at(&self.fields, CLUSTER_AT))
     }
 
     #[inline]
     pub fn weight(self) -> u16 {
-        u16_at(&self.fields, 2)
+        u16_at(&self.fields, WEIGHT_AT)
     }
 
     /// Reports whether a client's answers may contain this candidate. `proximity`: how near its cluster is to the client.
@@ -204,13 +207,13 @@ impl CandidateEntry {
 
     #[inline]
     pub fn flags(self) -> u8 {
-        self.fields[4]
+        self.fields[FLAGS_AT]
     }
 
     /// Returns the load shedding (moving answers to other clusters) that results from this candidate's reported load.
     #[inline]
     pub fn shedding(self) -> Shedding {
-        Shedding { fraction: self.fields[5], overloaded: self.has(flag::OVERLOADED) }
+        Shedding { fraction: self.fields[SHED_SHARE_AT], overloaded: self.has(flag::OVERLOADED) }
     }
 
     pub(super) fn state(self) -> RuntimeState {
@@ -229,7 +232,7 @@ impl CandidateEntry {
         let flags = self.fields[HEALTH_AT];
         IngressHealth {
             down: PerFamily::from_bits(flags),
-            suspect: [self.fields[HEALTH_AT + 1], self.fields[HEALTH_AT + 2]],
+            suspect: [self.fields[SUSPECTS_AT], self.fields[SUSPECTS_AT + 1]],
             port_up: PerFamily::from_bits(flags >> ingress_flag::PORT_UP_SHIFT),
         }
     }
@@ -237,7 +240,7 @@ impl CandidateEntry {
     /// Reports whether the candidate has ingress addresses, and all of them are down.
     pub(super) fn is_down(self) -> bool {
         let down = PerFamily::from_bits(self.fields[HEALTH_AT]);
-        down.any() && down == PerFamily { ipv4: self.counts()[0] > 0, ipv6: self.counts()[2] > 0 }
+        down.any() && down == self.ingress_families()
     }
 
     /// Reports whether the candidate is below the first step of the ladder for all clients, and no answer lists it behind a
@@ -259,42 +262,43 @@ impl CandidateEntry {
     #[inline]
     pub fn with_place(mut self, place: [u8; Place::OCTETS]) -> CandidateEntry {
         let [weight_low, weight_high, group_low, group_high, routing_flags] = place;
-        self.fields[2] = weight_low;
-        self.fields[3] = weight_high;
+        self.fields[WEIGHT_AT] = weight_low;
+        self.fields[WEIGHT_AT + 1] = weight_high;
         self.fields[GROUP_AT] = group_low;
         self.fields[GROUP_AT + 1] = group_high;
-        self.fields[GROUP_AT + 3] = routing_flags;
+        self.fields[ROUTING_FLAGS_AT] = routing_flags;
         self
     }
 
     /// Returns the candidate with the weight 0.
     pub fn drained(mut self) -> CandidateEntry {
-        self.fields[2..4].fill(0);
+        self.fields[WEIGHT_AT..FLAGS_AT].fill(0);
         self
     }
 
-    /// Returns the candidate as it would be without a ready endpoint and without a working address.
+    /// Returns the candidate as it would be without a ready endpoint and with all ingress addresses down. This shows what
+    /// the answers would be if its cluster failed.
     #[cold]
     pub fn failed(mut self) -> CandidateEntry {
-        let down = PerFamily { ipv4: self.counts()[0] > 0, ipv6: self.counts()[2] > 0 }.to_bits();
+        let down = self.ingress_families().to_bits();
         let fields = &mut self.fields;
-        fields[4] &= !(flag::READY | flag::PODS);
-        fields[HEALTH_AT] = fields[HEALTH_AT] & !(0b11 << ingress_flag::PORT_UP_SHIFT) | down;
-        // No address is merely suspect.
-        fields[HEALTH_AT + 1..GROUP_AT].fill(0);
-        fields[GROUP_AT + 3] &= !routing_flag::HAS_ENDPOINTS;
+        fields[FLAGS_AT] &= !(flag::READY | flag::PODS);
+        fields[HEALTH_AT] = fields[HEALTH_AT] & !ingress_flag::PORT_UP | down;
+        // All addresses are down now, so the numbers of suspect ones are 0.
+        fields[SUSPECTS_AT..GROUP_AT].fill(0);
+        fields[ROUTING_FLAGS_AT] &= !routing_flag::HAS_ENDPOINTS;
         self
     }
 
     /// Returns the share of answers that a gradual drain of the service has moved away, in 255ths.
     #[inline]
     pub fn drain_share(self) -> u8 {
-        self.fields[GROUP_AT + 2]
+        self.fields[DRAIN_SHARE_AT]
     }
 
     #[inline]
     pub fn has_routing_flag(self, flag: u8) -> bool {
-        self.fields[GROUP_AT + 3] & flag != 0
+        self.fields[ROUTING_FLAGS_AT] & flag != 0
     }
 
     /// Returns the offset of the candidate's addresses within the service's encoded entry.
@@ -320,7 +324,18 @@ impl CandidateEntry {
     #[inline]
     pub(super) fn counts(self) -> [u32; 4] {
         let fields = self.fields;
-        [fields[6], fields[8], fields[7], fields[9]].map(u32::from)
+        let ingress_v4 = fields[COUNTS_AT];
+        let ingress_v6 = fields[COUNTS_AT + 1];
+        let cluster_v4 = fields[COUNTS_AT + 2];
+        let cluster_v6 = fields[COUNTS_AT + 3];
+        [ingress_v4, cluster_v4, ingress_v6, cluster_v6].map(u32::from)
+    }
+
+    /// Returns the families in which the candidate has ingress addresses.
+    #[inline]
+    fn ingress_families(self) -> PerFamily {
+        let [ingress_v4, _, ingress_v6, _] = self.counts();
+        PerFamily { ipv4: ingress_v4 > 0, ipv6: ingress_v6 > 0 }
     }
 
     #[inline]

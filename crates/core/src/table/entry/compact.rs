@@ -2,9 +2,9 @@
 
 use super::candidate::ingress_flag;
 use super::{
-    CANDIDATE_OCTETS, CandidateEntry, GROUP_AT, GatewaySpans, HEALTH_AT, INGRESS_DOWN, MAX_UNIFORM_CANDIDATES,
-    RuntimeState, SERVICE, ServiceEntry, UNIFORM_SERVICE, UNLISTED, UNREADY, WITH_GATEWAYS, WITH_GROUPS,
-    WITH_SHARE_ENTRIES, WITH_STATES, WITH_UNREADY, flag, routing_flag,
+    CANDIDATE_COUNT_AT, CANDIDATE_OCTETS, COUNTS_AT, CandidateEntry, FLAGS_AT, GROUP_AT, GatewaySpans, HEALTH_AT,
+    INGRESS_DOWN, KIND_AT, MAX_UNIFORM_CANDIDATES, RuntimeState, SERVICE, SUSPECTS_AT, ServiceEntry, UNIFORM_SERVICE,
+    UNLISTED, UNREADY, WITH_GATEWAYS, WITH_GROUPS, WITH_SHARE_ENTRIES, WITH_STATES, WITH_UNREADY, flag, routing_flag,
 };
 use crate::load::Shedding;
 use crate::model::ClusterId;
@@ -26,7 +26,7 @@ impl ServiceEntry<'_> {
         self.append_compact(members, compact);
         if self.has_groups() || has_failures {
             let complete_at = compact.len() as u32;
-            compact[1] |= WITH_GROUPS;
+            compact[KIND_AT] |= WITH_GROUPS;
             compact.extend_from_slice(self.0);
             compact.extend_from_slice(&complete_at.to_le_bytes());
         }
@@ -40,7 +40,7 @@ impl ServiceEntry<'_> {
     /// Writes this entry, followed by one for each of `members` that can be drawn. Returns false if load changes their shares.
     fn write_share_entries(self, members: impl Iterator<Item = CandidateEntry> + Clone, octets: &mut Vec<u8>) -> bool {
         octets.extend_from_slice(self.0);
-        octets[1] |= WITH_SHARE_ENTRIES;
+        octets[KIND_AT] |= WITH_SHARE_ENTRIES;
         let mut shares = Vec::new();
         for member in members.clone().filter(works) {
             shares.push([member.weight().to_le_bytes(), (octets.len() as u16).to_le_bytes()]);
@@ -57,8 +57,9 @@ impl ServiceEntry<'_> {
         let start = compact.len();
         let model = model_member(members.clone()).expect("the group has a member");
         compact.extend_from_slice(&self.0[..name_end(self.0)]);
-        compact[start + 1] = UNIFORM_SERVICE;
-        compact[start + 2..start + 4].copy_from_slice(&(members.clone().count() as u16).to_le_bytes());
+        compact[start + KIND_AT] = UNIFORM_SERVICE;
+        compact[start + CANDIDATE_COUNT_AT..start + CANDIDATE_COUNT_AT + 2]
+            .copy_from_slice(&(members.clone().count() as u16).to_le_bytes());
         compact.extend_from_slice(&model.weight().to_le_bytes());
         for member in members.clone() {
             compact.extend_from_slice(&member.cluster().0.to_le_bytes());
@@ -66,7 +67,7 @@ impl ServiceEntry<'_> {
 
         // The members have one port list, which precedes all their addresses. Those of gateways are copied with it.
         let copied_end = if model.is_behind_gateway() {
-            compact[start + 1] |= WITH_GATEWAYS;
+            compact[start + KIND_AT] |= WITH_GATEWAYS;
             for member in members.clone() {
                 // The spans take the places of both the ingress address and the clusterIP.
                 let spans = GatewaySpans::new(member).0.to_le_bytes();
@@ -81,14 +82,14 @@ impl ServiceEntry<'_> {
         };
 
         let flags = append_compact_states(compact, members.map(|member| compact_state(member, model)));
-        compact[start + 1] |= flags;
+        compact[start + KIND_AT] |= flags;
         compact.extend_from_slice(&self.0[model.ports_at() as usize..copied_end]);
     }
 
     /// Returns the group that is active for all clients, if it is [uniform](ServiceEntry::is_uniform) apart from readiness,
     /// or has [uniform gateways](ServiceEntry::has_uniform_gateways).
     fn compact_group(self) -> Option<u16> {
-        if self.0[1] & !WITH_GROUPS != SERVICE || self.candidates().any(needs_full_path) {
+        if self.0[KIND_AT] & !WITH_GROUPS != SERVICE || self.candidates().any(needs_full_path) {
             return None;
         }
 
@@ -112,7 +113,7 @@ impl ServiceEntry<'_> {
         let stored_verdicts = if works(&model) && member.is_down() { ingress_flag::VERDICTS } else { 0 };
 
         let ingress_flags = member.fields[HEALTH_AT] & !stored_verdicts;
-        let suspects = &member.fields[HEALTH_AT + 1..GROUP_AT];
+        let suspects = &member.fields[SUSPECTS_AT..GROUP_AT];
         let has_simple_addresses = match (ingress_flags, suspects, member.counts()) {
             (0, [0, 0], [1, 1, 0, 0]) => true,
             (ingress_flag::GATEWAY, [0, 0], [ipv4, 0, ipv6, 0]) => {
@@ -139,10 +140,10 @@ impl ServiceEntry<'_> {
         octets.clear();
         if self.is_compact() && !self.has_groups() {
             octets.extend_from_slice(&self.0[..self.compact_states_at()]);
-            octets[1] &= !(WITH_STATES | WITH_UNREADY);
+            octets[KIND_AT] &= !(WITH_STATES | WITH_UNREADY);
             let states = self.candidates().map(|candidate| changed_state(candidate, &change).to_bits());
             let flags = append_compact_states(octets, states);
-            octets[1] |= flags;
+            octets[KIND_AT] |= flags;
             octets.extend_from_slice(&self.0[self.uniform_ports().offset..]);
             return;
         }
@@ -154,14 +155,14 @@ impl ServiceEntry<'_> {
             general_length -= entry.share_entry(entry.share_entries()[0]).0.len();
         }
         octets.extend_from_slice(&entry.0[..general_length]);
-        octets[1] &= !WITH_SHARE_ENTRIES;
+        octets[KIND_AT] &= !WITH_SHARE_ENTRIES;
         let fields = octets[entry.candidates_at()..].chunks_exact_mut(CANDIDATE_OCTETS);
         for (candidate, fields) in entry.candidates().zip(fields) {
             let RuntimeState { ready, shedding: Shedding { fraction, overloaded } } = changed_state(candidate, &change);
             let mut flags = candidate.flags() & !(flag::READY | flag::OVERLOADED);
             flags |= if ready { flag::READY } else { 0 };
             flags |= if overloaded { flag::OVERLOADED } else { 0 };
-            fields[4..6].copy_from_slice(&[flags, fraction]);
+            fields[FLAGS_AT..COUNTS_AT].copy_from_slice(&[flags, fraction]);
         }
 
         // Another group may be active now.
@@ -175,7 +176,7 @@ impl ServiceEntry<'_> {
 /// Returns the state of a candidate after `change`.
 fn changed_state(candidate: CandidateEntry, change: &impl Fn(ClusterId, &mut RuntimeState)) -> RuntimeState {
     let mut state = candidate.state();
-    // An import is no backend of the cluster.
+    // A ServiceImport does not stand for the cluster's own Service, so the state of that Service does not apply.
     if !candidate.has(flag::IMPORT) {
         change(candidate.cluster(), &mut state);
     }

@@ -8,9 +8,9 @@ use super::candidate::ingress_flag;
 use super::port_comparison::PortComparison;
 use super::ports::{DISTINCT_NAMES, PORT_COUNT, STARTING, WITH_BINDINGS};
 use super::{
-    ADDRESSES_AT, CANDIDATE_OCTETS, CandidateEntry, GROUP_AT, HEALTH_AT, IngressHealth, PORTS_AT, Place, SERVICE,
-    SERVICE_WITH_SHARED_ADDRESSES, ServiceEntry, ServiceSettings, UNLISTED, WITH_GROUPS, WITH_SETTINGS, encode_limits,
-    flag, routing_flag,
+    ADDRESSES_AT, CANDIDATE_OCTETS, CLUSTER_AT, CandidateEntry, FLAGS_AT, GROUP_AT, HEALTH_AT, IngressHealth, KIND_AT,
+    PORTS_AT, Place, ROUTING_FLAGS_AT, SERVICE, SERVICE_WITH_SHARED_ADDRESSES, ServiceEntry, ServiceSettings, UNLISTED,
+    WEIGHT_AT, WITH_GROUPS, WITH_SETTINGS, encode_limits, flag, routing_flag,
 };
 use crate::dns::names::Name;
 use crate::load::Shedding;
@@ -149,11 +149,11 @@ impl Encoder {
         // Fill in the fixed-size fields, for which `begin` has reserved space.
         let start = ServiceEntry(&self.octets).candidates_at() + self.next * CANDIDATE_OCTETS;
         let fields = &mut self.octets[start..start + CANDIDATE_OCTETS];
-        fields[..2].copy_from_slice(&parts.cluster.0.to_le_bytes());
-        fields[2..4].copy_from_slice(&parts.place.weight.to_le_bytes());
+        fields[CLUSTER_AT..WEIGHT_AT].copy_from_slice(&parts.cluster.0.to_le_bytes());
+        fields[WEIGHT_AT..FLAGS_AT].copy_from_slice(&parts.place.weight.to_le_bytes());
         let Shedding { fraction, overloaded } = parts.shedding;
         flags |= if overloaded { flag::OVERLOADED } else { 0 };
-        fields[4..PORTS_AT].copy_from_slice(&[flags, fraction, ingress_v4, ingress_v6, cluster_v4, cluster_v6]);
+        fields[FLAGS_AT..PORTS_AT].copy_from_slice(&[flags, fraction, ingress_v4, ingress_v6, cluster_v4, cluster_v6]);
         fields[PORTS_AT..ADDRESSES_AT].copy_from_slice(&ports.to_le_bytes());
         fields[ADDRESSES_AT..HEALTH_AT].copy_from_slice(&at.to_le_bytes());
         let IngressHealth { down, suspect: [suspect4, suspect6], port_up } = parts.health;
@@ -266,7 +266,7 @@ impl Encoder {
                     || candidate.has_routing_flag(routing_flag::SHARE | routing_flag::LAST_RESORT)
             });
 
-        let routing_flags_at = entry.candidates_at() + GROUP_AT + 3;
+        let routing_flags_at = entry.candidates_at() + ROUTING_FLAGS_AT;
         if is_overridden && self.candidates > 0 {
             self.octets[routing_flags_at] |= routing_flag::OVERRIDDEN;
         }
@@ -275,8 +275,8 @@ impl Encoder {
             self.octets.extend(self.client_rules.iter().flatten());
             self.octets.push(self.client_rules.len() as u8);
         }
-        self.octets[1] |= if has_groups { WITH_GROUPS } else { 0 };
-        self.octets[1] |= if shares_addresses { SERVICE_WITH_SHARED_ADDRESSES } else { 0 };
+        self.octets[KIND_AT] |= if has_groups { WITH_GROUPS } else { 0 };
+        self.octets[KIND_AT] |= if shares_addresses { SERVICE_WITH_SHARED_ADDRESSES } else { 0 };
 
         let is_compact = ServiceEntry(&self.octets).write_compact(&mut self.compact);
         if is_compact { &self.compact } else { &self.octets }

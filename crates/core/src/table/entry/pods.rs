@@ -2,6 +2,17 @@
 
 use super::{AddressSpan, AddressSpans, PortList, offset_at, u16_at, u32_at};
 
+// Offsets of fields from the start of a pod list, which begins with the number of IPv4 addresses.
+const LIST_IPV6_COUNT_AT: usize = 4;
+const LIST_HOST_COUNT_AT: usize = 8;
+const LIST_ADDRESSES_AT: u32 = 12;
+
+// Offsets of fields from the end of a host's label, which its flags follow.
+const HOST_IPV4_COUNT_AT: usize = 1;
+const HOST_IPV6_COUNT_AT: usize = 3;
+const HOST_PORTS_AT: usize = 5;
+const HOST_ADDRESSES_AT: u32 = 9;
+
 /// Ready pods of a headless service in one cluster.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PodList<'a> {
@@ -20,8 +31,8 @@ pub(crate) struct Host<'a> {
 impl<'a> PodList<'a> {
     pub fn addresses(self) -> AddressSpans {
         let v4 = u32_at(self.octets, self.offset);
-        let v6 = u32_at(self.octets, self.offset + 4);
-        let at = self.offset as u32 + 12;
+        let v6 = u32_at(self.octets, self.offset + LIST_IPV6_COUNT_AT);
+        let at = self.offset as u32 + LIST_ADDRESSES_AT;
         AddressSpans { v4: AddressSpan { offset: at, count: v4 }, v6: AddressSpan { offset: at + 4 * v4, count: v6 } }
     }
 
@@ -29,7 +40,7 @@ impl<'a> PodList<'a> {
     fn hosts_at(self) -> (usize, usize) {
         let addresses = self.addresses();
         let at = addresses.v6.offset + 16 * addresses.v6.count;
-        (at as usize, offset_at(self.octets, self.offset + 8))
+        (at as usize, offset_at(self.octets, self.offset + LIST_HOST_COUNT_AT))
     }
 
     /// Returns the hosts (pods grouped by hostname), sorted by hostname.
@@ -71,13 +82,13 @@ impl<'a> Host<'a> {
 
     pub fn addresses(self) -> AddressSpans {
         let at = self.after_label();
-        let v4 = u32::from(u16_at(self.octets, at + 1));
-        let v6 = u32::from(u16_at(self.octets, at + 3));
-        let at = at as u32 + 9;
+        let v4 = u32::from(u16_at(self.octets, at + HOST_IPV4_COUNT_AT));
+        let v6 = u32::from(u16_at(self.octets, at + HOST_IPV6_COUNT_AT));
+        let at = at as u32 + HOST_ADDRESSES_AT;
         AddressSpans { v4: AddressSpan { offset: at, count: v4 }, v6: AddressSpan { offset: at + 4 * v4, count: v6 } }
     }
 
     pub fn ports(self) -> PortList<'a> {
-        PortList { octets: self.octets, offset: offset_at(self.octets, self.after_label() + 5) }
+        PortList { octets: self.octets, offset: offset_at(self.octets, self.after_label() + HOST_PORTS_AT) }
     }
 }

@@ -15,6 +15,8 @@ pub(super) const WITH_BINDINGS: u16 = 1 << 14;
 pub(super) const STARTING: u16 = 1 << 13;
 /// Mask for the number of ports in the first 16 bits of an encoded port list.
 pub(super) const PORT_COUNT: u16 = STARTING - 1;
+/// Mask for the flags of an encoded port: the position of its protocol in [`Protocol::ALL`].
+const PROTOCOL: u8 = 0b11;
 /// Flag of an encoded port: another port with the same number represents it in SRV answers that list all ports.
 pub(crate) const REPEATED_NUMBER: u8 = 1 << 6;
 /// Flag of an encoded port: an earlier port of the list has the same name, protocol and number.
@@ -109,7 +111,7 @@ impl<'a> PortList<'a> {
 
 impl PortEntry<'_> {
     pub fn protocol(&self) -> Protocol {
-        Protocol::ALL[usize::from(self.flags & 3)]
+        Protocol::ALL[usize::from(self.flags & PROTOCOL)]
     }
 
     /// Reports whether the port has a name that, with a leading underscore, fits into a DNS label (63 octets).
@@ -130,6 +132,6 @@ impl PortEntry<'_> {
 
     /// Reports whether both ports have the same name and protocol, and so the same SRV name `_port._proto.SERVICE...`.
     pub fn is_named_like(&self, other: &PortEntry<'_>) -> bool {
-        self.name == other.name && self.flags & 3 == other.flags & 3
+        self.name == other.name && self.flags & PROTOCOL == other.flags & PROTOCOL
     }
 }
