@@ -151,7 +151,9 @@ fn keys_can_be_rotated_and_a_removed_or_unknown_one_gets_nothing() {
     put_service(&pair.api, "shop", 2, true);
     expect_log(&replica, "the stream to cluster-2 ends, because its key was removed");
     expect_log(&replica, &format!("no cluster has the key {second}"));
-    let rejected = format!("it rejects this instance's key {second}; add that to `peer.keys` of cluster-2 there");
+    let rejected = format!(
+        "the peer rejects this instance's key {second}; add it to `peer.keys` of cluster-2 in the peer's configuration"
+    );
     for command in [&["status"][..], &["diagnose"], &["explain", &format!("web.shop.{ZONE}")]] {
         expect_output(&reader, command, &rejected);
     }

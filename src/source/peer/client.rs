@@ -58,7 +58,7 @@ impl PeerClient {
             Err(error) if is_own_key_rejected(&error) => {
                 let PeerIdentity { cluster, key } = &self.identity;
                 let text = format!(
-                    "it rejects this instance's key {}; add that to `peer.keys` of {cluster} there",
+                    "the peer rejects this instance's key {}; add it to `peer.keys` of {cluster} in the peer's configuration",
                     key.public
                 );
                 return Err(LinkError::new(ErrorReason::Unauthorized, text));
