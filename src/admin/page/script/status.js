@@ -62,7 +62,7 @@ function clusterCells(cluster) {
             el('small.short', {}, plural(cluster.endpointSlices, 'slice')),
             cluster.routes === undefined ? null : el('small.short', {}, plural(cluster.routes, 'route')),
         ],
-        voter ? [count(voter.counted), voter.ignored ? el('small', {}, `${count(voter.ignored)} ignored`) : null] : null,
+        voter ? count(voter.counted) : null,
         // The notices above contain the sentences.
         cluster.problems.length ? count(cluster.problems.length) : null,
     ];
