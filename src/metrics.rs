@@ -44,7 +44,7 @@ pub struct Metrics {
     tcp: TcpCounters,
     location: Mutex<LocationSample>,
     clusters: OnceLock<ClusterMetrics>,
-    /// Names of the DNS zones with their own value of the metric label `zone`. The first name has index 1.
+    /// Names of the DNS zones with their own value of the metric label `zone`. The first has [`FIRST_ZONE_SLOT`].
     zones: Mutex<Vec<String>>,
     xdp: Mutex<Vec<Weak<XdpMetrics>>>,
     sources: Mutex<Vec<MetricSource>>,
@@ -87,9 +87,14 @@ pub struct LocationSample {
     pub unreadable_files: u64,
 }
 
-/// Number of values of the label `zone`. It is fixed, so that each counter has a fixed index. Index 0 counts
-/// answers outside all zones. The last index counts all zones that found no free label.
-const MAX_ZONE_LABELS: usize = 16;
+/// Number of values of the metric label `zone`. It is fixed, so that each counter has a fixed index.
+const ZONE_SLOTS: usize = 16;
+/// Index for answers outside all zones.
+const NO_ZONE_SLOT: usize = 0;
+/// Index of the first zone with counters of its own.
+const FIRST_ZONE_SLOT: usize = 1;
+/// Index that all zones share for which no other one is left.
+const OTHER_ZONES_SLOT: usize = ZONE_SLOTS - 1;
 const NO_ZONE_LABEL: &str = "none";
 const OTHER_ZONES_LABEL: &str = "other";
 
@@ -98,7 +103,7 @@ const OTHER_ZONES_LABEL: &str = "other";
 #[derive(Default)]
 #[repr(align(128))]
 struct TransportCounters {
-    answers: [[Counters<RcodeClass>; MAX_ZONE_LABELS]; ViewClass::LABELS.len()],
+    answers: [[Counters<RcodeClass>; ZONE_SLOTS]; ViewClass::LABELS.len()],
     durations: Histogram,
     truncated: Counters<ViewClass>,
     failed_open: Counters<ViewClass>,
@@ -115,7 +120,7 @@ struct TransportCounters {
 impl TransportCounters {
     /// Counts an answer. Several threads may call this at the same time.
     fn count_answer(&self, outcome: AnswerOutcome, zone: u8) {
-        let answers = &self.answers[outcome.view.index()][usize::from(zone) % MAX_ZONE_LABELS];
+        let answers = &self.answers[outcome.view.index()][usize::from(zone) % ZONE_SLOTS];
         answers.counter(outcome.rcode).fetch_add(1, Relaxed);
         if outcome.truncated {
             self.truncated.counter(outcome.view).fetch_add(1, Relaxed);
@@ -173,7 +178,7 @@ impl UdpCounters {
     /// Counts an answer. `zone` is the zone's index from [`Metrics::zone_label`].
     pub fn count_answer(&mut self, outcome: AnswerOutcome, zone: u8) {
         increment_unshared(
-            self.own.answers[outcome.view.index()][usize::from(zone) % MAX_ZONE_LABELS].counter(outcome.rcode),
+            self.own.answers[outcome.view.index()][usize::from(zone) % ZONE_SLOTS].counter(outcome.rcode),
         );
         if outcome.truncated | outcome.fails_open {
             cold_path();
@@ -335,14 +340,13 @@ impl Metrics {
         let mut zones = lock(&self.zones);
         let position = match zones.iter().position(|zone| zone == name) {
             Some(position) => position,
-            // Two labels are reserved: for answers outside all zones, and for the zones that find no free label.
-            None if zones.len() + 2 < MAX_ZONE_LABELS => {
+            None if FIRST_ZONE_SLOT + zones.len() < OTHER_ZONES_SLOT => {
                 zones.push(name.to_owned());
                 zones.len() - 1
             }
-            None => return MAX_ZONE_LABELS as u8 - 1,
+            None => return OTHER_ZONES_SLOT as u8,
         };
-        position as u8 + 1
+        (FIRST_ZONE_SLOT + position) as u8
     }
 
     pub fn set_location(&self, location: LocationSample) {
@@ -403,12 +407,12 @@ impl Metrics {
             let view = class.label();
             for (zone_index, counts) in counters.answers[class.index()].iter().enumerate() {
                 let zone = match zone_index {
-                    0 => NO_ZONE_LABEL,
-                    index if index == MAX_ZONE_LABELS - 1 => OTHER_ZONES_LABEL,
-                    index => zones.get(index - 1).map_or(OTHER_ZONES_LABEL, String::as_str),
+                    NO_ZONE_SLOT => NO_ZONE_LABEL,
+                    OTHER_ZONES_SLOT => OTHER_ZONES_LABEL,
+                    index => zones.get(index - FIRST_ZONE_SLOT).map_or(OTHER_ZONES_LABEL, String::as_str),
                 };
-                // A label that no zone has yet appears only if it has counts.
-                let is_used = zone_index <= zones.len();
+                // A slot that no zone has yet appears only if it has counts.
+                let is_used = zone_index < FIRST_ZONE_SLOT + zones.len();
                 for (rcode, count) in counts.counts() {
                     if is_used || count > 0 {
                         let labels = &[("transport", transport), ("view", view), ("zone", zone), ("rcode", rcode)];

@@ -137,8 +137,8 @@ pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
     let mut places = GeoLayer::new();
     for path in place_files(config) {
         if let Some(text) = reader.read_text_file(path) {
-            let (layer, invalid_lines) = parse_place_file(&text, |region| is_known(config, region));
-            places.extend(layer);
+            let (prefixes, invalid_lines) = parse_place_file(&text, |region| is_known(config, region));
+            places.extend(prefixes);
             reader.reject_lines(path, invalid_lines);
         }
     }
@@ -154,8 +154,8 @@ pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
 
     let mut databases = Vec::new();
     for database in &config.location.databases {
-        if let Some(layer) = reader.read_database_file(database, config) {
-            databases.push(layer);
+        if let Some(networks) = reader.read_database_file(database, config) {
+            databases.push(networks);
         }
     }
 
@@ -179,6 +179,7 @@ pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
 /// Reader of location files, which collects their problems. It must read them in the order of [`files`].
 #[derive(Default)]
 struct LocationFilesReader {
+    /// Errors and warnings so far.
     errors: Vec<LocationFileError>,
     /// For each file so far: true if it could not be used at all.
     unusable: Vec<bool>,
@@ -187,7 +188,7 @@ struct LocationFilesReader {
 
 impl LocationFilesReader {
     /// Records whether the next file is usable. Returns its content if so.
-    fn record_file<T>(&mut self, content: Result<T, LocationFileError>) -> Option<T> {
+    fn track_outcome<T>(&mut self, content: Result<T, LocationFileError>) -> Option<T> {
         self.unusable.push(content.is_err());
         match content {
             Ok(content) => Some(content),
@@ -200,7 +201,7 @@ impl LocationFilesReader {
 
     /// Reads a place file or the latency file, and records whether it is usable.
     fn read_text_file(&mut self, path: &Path) -> Option<String> {
-        self.record_file(
+        self.track_outcome(
             read_text(path).map_err(|error| LocationFileError::Unreadable { path: path.to_owned(), error }),
         )
     }
@@ -217,28 +218,29 @@ impl LocationFilesReader {
         }
     }
 
-    /// Reads a database, and records whether it is usable. One without locations is usable, but gets a warning.
+    /// Returns the prefixes of a database with their locations, or `None` if it is unusable. A database without locations
+    /// is usable, but gets a [warning](LocationFileError::is_warning) in `errors`.
     fn read_database_file(&mut self, database: &Database, config: &Config) -> Option<GeoLayer> {
         let path = database.file.clone();
-        let layer = match read_limited(&path, MAX_DATABASE_SIZE) {
+        let outcome = match read_limited(&path, MAX_DATABASE_SIZE) {
             Ok(bytes) => {
-                let layer = read_layer(&bytes, database, config);
-                if layer.as_ref().is_ok_and(Vec::is_empty) {
+                let networks = parse_networks(&bytes, database, config);
+                if networks.as_ref().is_ok_and(Vec::is_empty) {
                     let sample = sample_records(&bytes).unwrap_or_default();
                     self.errors.push(LocationFileError::NoLocations { path: path.clone(), sample });
                 }
-                layer.map_err(|error| LocationFileError::Database { path, error })
+                networks.map_err(|error| LocationFileError::Database { path, error })
             }
             Err(_) if database.url.is_some() && !path.exists() => Err(LocationFileError::NotDownloaded(path)),
             Err(error) => Err(LocationFileError::Unreadable { path, error }),
         };
-        self.record_file(layer)
+        self.track_outcome(outcome)
     }
 }
 
 /// Returns the networks of a database. Cities with the same order of the clusters get the coordinates of the first one, so
 /// that their networks can be joined. A database of cities would otherwise need gigabytes.
-fn read_layer(bytes: &[u8], database: &Database, config: &Config) -> Result<GeoLayer, DatabaseError> {
+fn parse_networks(bytes: &[u8], database: &Database, config: &Config) -> Result<GeoLayer, DatabaseError> {
     let needs_codes = config.client_selectors().iter().any(|selector| selector.has_codes());
     let sites = config.cluster_sites();
     let distances = config.location.region_distances();
@@ -254,7 +256,7 @@ fn read_layer(bytes: &[u8], database: &Database, config: &Config) -> Result<GeoL
     })
 }
 
-/// Returns a warning for each kind of code that `clients` uses and none of the `databases` has.
+/// Returns a warning for each kind of code (country, continent) that `clients` uses and none of the `databases` has.
 fn missing_codes(config: &Config, databases: &[GeoLayer]) -> Vec<LocationFileError> {
     let mut warnings = Vec::new();
     if databases.is_empty() {

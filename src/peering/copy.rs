@@ -1,7 +1,8 @@
 //! Reduced copy of the own cluster: the objects that DNS names need, each encoded as a line of the stream.
 //!
 //! The driver, which is the task that applies updates to the index, writes the copy through a [`CopyWriter`]. Each stream
-//! starts with all lines of the copy, and then follows its changes.
+//! starts with all lines of the copy, and then follows its changes. A *reader* is the instance of another cluster that
+//! receives a stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -86,7 +87,9 @@ impl ClusterCopy {
 
 /// Encoded `put` line of each object in the copy. The maps are in the order of [`ObjectKind::ALL`].
 #[derive(Default)]
-struct StoredLines([BTreeMap<ObjectKey, Bytes>; ObjectKind::ALL.len()]);
+struct StoredLines {
+    by_kind: [BTreeMap<ObjectKey, Bytes>; ObjectKind::ALL.len()],
+}
 
 /// Current state of an object that may differ from its line in the copy.
 struct ObjectLine {
@@ -103,6 +106,11 @@ struct ChangeLine {
 }
 
 impl StoredLines {
+    /// Returns the keys of all stored objects of `kind`.
+    fn object_keys(&self, kind: ObjectKind) -> Vec<ObjectKey> {
+        self.by_kind[kind as usize].keys().cloned().collect()
+    }
+
     /// Returns the lines with which a reader replaces all its objects of `kinds`: a start line that says whether each kind
     /// could be listed, one line for each object, and an end line.
     fn list(&self, kinds: &[ObjectKind], progress: &SourceProgress) -> Vec<Bytes> {
@@ -111,7 +119,7 @@ impl StoredLines {
         for &kind in kinds {
             // The objects of a kind that cannot be listed may be outdated. The reader keeps those that it has.
             if progress.state(kind).is_complete() {
-                lines.extend(self.0[kind as usize].values().cloned());
+                lines.extend(self.by_kind[kind as usize].values().cloned());
             }
         }
         lines.push(StreamLine::Listed {}.encode());
@@ -124,7 +132,7 @@ impl StoredLines {
         let mut puts = Vec::new();
         let mut deletions = Vec::new();
         for ObjectLine { kind, key, line } in objects {
-            let stored = &mut self.0[kind as usize];
+            let stored = &mut self.by_kind[kind as usize];
             if let Some(line) = line {
                 let previous = stored.insert(key, line.clone());
                 if previous.as_ref() != Some(&line) {
@@ -384,12 +392,12 @@ impl CopyWriter {
         paced(changed).map(|(kind, key)| self.encode_object(control, cluster, kind, key)).collect()
     }
 
-    /// Returns kind and key of all objects that the index has for `cluster`, and of all objects in the copy. An object that
-    /// only the copy has may have been deleted. The result can have duplicates.
+    /// Returns kind and key of all objects that the index has for `cluster`, and of all objects in the copy for peers.
+    /// The latter reveal the objects that were deleted from the index. The result can have duplicates.
     fn keys_in_index_or_copy(&self, control: &Control, cluster: ClusterId) -> Vec<(ObjectKind, ObjectKey)> {
         let mut keys = Vec::new();
         for kind in ObjectKind::ALL {
-            let in_copy = Vec::from_iter(self.copy.lock().lines.0[kind as usize].keys().cloned());
+            let in_copy = self.copy.lock().lines.object_keys(kind);
             let in_index = control.index().object_keys(cluster, kind);
             keys.extend(in_index.into_iter().chain(in_copy).map(|key| (kind, key)));
         }

@@ -32,6 +32,8 @@ use crate::source::peer::tls::{PinnedKeys, is_own_key_rejected};
 
 /// Maximum number of connections without a stream. A further one displaces the oldest.
 const MAX_PENDING_CONNECTIONS: u32 = 256;
+/// Limit of such connections for each client address: none.
+const MAX_PENDING_PER_CLIENT: Option<u32> = None;
 /// Maximum number of streams to the instances of one cluster.
 const MAX_STREAMS: usize = 32;
 /// Time for the handshakes and the request.
@@ -99,7 +101,7 @@ struct RefusalRecord {
     last_logged: Option<Instant>,
 }
 
-/// Instance of another cluster that has proved its key in the TLS handshake.
+/// Instance of another cluster that wants to read the stream, and has proved its key in the TLS handshake.
 struct PeerReader {
     address: SocketAddr,
     /// Public key in base64.
@@ -110,7 +112,7 @@ struct PeerReader {
 
 /// Request of an authenticated reader, with the connection on which it has arrived.
 struct ReceivedRequest {
-    reader: PeerReader,
+    peer: PeerReader,
     request: Request<RecvStream>,
     responder: SendResponse<Bytes>,
     connection: Connection<TlsStream<TcpStream>, Bytes>,
@@ -137,7 +139,7 @@ impl PeerServer {
         Arc::new(PeerServer {
             config,
             copy,
-            pending_connections: Connections::new(MAX_PENDING_CONNECTIONS, None),
+            pending_connections: Connections::new(MAX_PENDING_CONNECTIONS, MAX_PENDING_PER_CLIENT),
             state: Mutex::default(),
         })
     }
@@ -199,17 +201,18 @@ impl PeerServer {
             received = timeout(HANDSHAKE_TIMEOUT, self.receive_request(socket, address)) => received,
             () = wait_until_displaced(&mut pending) => return,
         };
-        let Ok(Some(ReceivedRequest { reader, request, responder, mut connection })) = received else { return };
+        let Ok(Some(ReceivedRequest { peer, request, responder, mut connection })) = received else { return };
         drop(pending);
 
-        // h2 only sends and receives while `accept` is polled. That call returns when the connection is closed.
+        // h2 only sends and receives while `accept` is polled. That call returns when the connection is closed, or
+        // with a further request, which a peer must not send. Both end the connection.
         tokio::select! {
-            _ = self.respond(&reader, request, responder, stop) => {}
+            _ = self.respond(&peer, request, responder, stop) => {}
             _ = connection.accept() => return,
         }
 
         // The end of the response is only queued so far. While it is sent, the connection counts as pending again, so that
-        // readers that never close their connections cannot exhaust the file descriptors.
+        // peers that never close their connections cannot exhaust the file descriptors.
         let mut pending = self.pending_connections.admit_pending();
         tokio::select! {
             _ = timeout(CLOSE_TIME, connection.accept()) => {}
@@ -220,12 +223,12 @@ impl PeerServer {
     /// Performs the handshakes of TLS and HTTP/2 with the client at `address`, and waits for its first request. Returns
     /// `None` if the client is no configured peer, or if the connection fails or ends first.
     async fn receive_request(&self, socket: TcpStream, address: SocketAddr) -> Option<ReceivedRequest> {
-        let (socket, reader) = self.authenticate(socket, address).await?;
+        let (socket, peer) = self.authenticate(socket, address).await?;
         let mut builder = h2::server::Builder::new();
         builder.max_concurrent_streams(1).max_header_list_size(MAX_HEADER_SIZE);
         let mut connection = builder.handshake::<_, Bytes>(socket).await.ok()?;
         let (request, responder) = connection.accept().await?.ok()?;
-        Some(ReceivedRequest { reader, request, responder, connection })
+        Some(ReceivedRequest { peer, request, responder, connection })
     }
 
     /// Performs the TLS handshake, in which the client must prove that it has the key of a configured peer. Returns the

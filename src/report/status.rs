@@ -129,7 +129,7 @@ pub enum SyncState {
     NotSynced,
 }
 
-/// Instances of a cluster whose ballots count.
+/// Instances of a cluster whose ballots count. A ballot holds all health votes of one instance.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VoterReplicas {
@@ -143,10 +143,12 @@ pub struct VoterReplicas {
 pub struct HealthSummary {
     /// Rule for deciding that an address is down: `local` (this instance alone) or `majority` (of voting clusters).
     pub quorum: String,
+    /// Number of probed addresses with the verdict up. `suspect` and `down` count the others.
     pub up: u64,
     pub suspect: u64,
     pub down: u64,
-    /// True if other clusters count this instance's health votes. `None`: it decides alone, without voting.
+    /// True if this instance's ballot, which holds all its health votes, comes back from the API server, so that other
+    /// instances can read it too. `None`: it decides alone, without voting.
     pub own_ballot_counted: Option<bool>,
 }
 
@@ -425,10 +427,11 @@ impl HealthSummary {
 
 impl fmt::Display for HealthSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let HealthSummary { quorum, up, suspect, down, .. } = self;
-        write!(f, "{up} up, {suspect} suspect, {down} down (quorum: {quorum})")?;
+        let HealthSummary { quorum: quorum_rule, up, suspect, down, .. } = self;
+        write!(f, "{up} up, {suspect} suspect, {down} down (quorum: {quorum_rule})")?;
         match self.own_ballot_counted {
             Some(false) => write!(f, "; other instances do not get the votes of this one"),
+            // `None`: this instance decides alone, and sends no votes.
             Some(true) | None => Ok(()),
         }
     }
@@ -474,7 +477,7 @@ impl ClusterFailures {
         let mut groups: BTreeMap<Option<KeptReason>, FailingGroup<'_>> = BTreeMap::new();
         let mut total = 0;
         for (address, state) in health.addresses().filter(|(address, _)| address.cluster == *cluster) {
-            // A service's own probe has no result while it waits for the shared one.
+            // A service's own probe has no result while it waits for the TCP probe that all services at the address share.
             let is_paused = address.service.is_some() && state.result.is_none() && state.health() == Health::Up;
             if is_paused || health.is_ignored(address, state) {
                 continue;

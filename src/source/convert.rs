@@ -51,8 +51,8 @@ pub enum Converted {
         /// Invalid parts of the object. They are logged and counted, and the rest of the object is used.
         omitted: Vec<Reason>,
     },
-    /// Object that the cluster does not export, because of the configuration or because it is being deleted.
-    /// It is handled like a deletion.
+    /// Object that must not appear in DNS, because of the configuration or because it is being deleted.
+    /// It is handled like a deletion. Unlike `Ignored`, it has a reason to show to users.
     NotExported(ObjectKey, Reason),
     /// Object that does not concern this cluster's services, such as a slice imported from another cluster.
     /// It is handled like a deletion.
@@ -145,7 +145,7 @@ fn undecodable(key: Option<ObjectKey>, problem: Reason, cluster: &ClusterConfig)
 }
 
 /// Reports whether the cluster's `namespaces` exclude an object.
-fn is_in_other_namespace(kind: ObjectKind, namespace: &str, cluster: &ClusterConfig) -> bool {
+fn is_in_excluded_namespace(kind: ObjectKind, namespace: &str, cluster: &ClusterConfig) -> bool {
     // These kinds describe the cluster or its clients. They export nothing, so they count in all namespaces.
     let is_exempt =
         kind.is_vote() || matches!(kind, ObjectKind::ServiceImport | ObjectKind::Directive | ObjectKind::AcmeUpdates);
@@ -154,13 +154,14 @@ fn is_in_other_namespace(kind: ObjectKind, namespace: &str, cluster: &ClusterCon
 
 impl Conversion<'_> {
     /// Converts `raw` with the kind-specific function `convert`, unless its namespace is excluded or it is being deleted.
+    /// Each object has its own `Conversion`, in whose `omitted` the function lists the invalid parts that it skips.
     fn run<R: RawKind>(
         &mut self,
         raw: R,
         convert: impl FnOnce(&R, &mut Self) -> Result<Object, Unconverted>,
     ) -> Converted {
         let metadata = raw.metadata();
-        if is_in_other_namespace(self.kind, &metadata.namespace, self.cluster) {
+        if is_in_excluded_namespace(self.kind, &metadata.namespace, self.cluster) {
             return Converted::NotExported(metadata.key(), Reason::OtherNamespace);
         }
         if metadata.is_being_deleted() {
@@ -172,10 +173,8 @@ impl Conversion<'_> {
             Err(Unconverted::Ignored) => Converted::Ignored(metadata.key()),
             Err(Unconverted::Malformed(problem)) => {
                 let lacks_namespace = self.kind.is_namespaced() && metadata.namespace.is_empty();
-                Converted::Malformed {
-                    key: (!metadata.name.is_empty() && !lacks_namespace).then(|| metadata.key()),
-                    problem,
-                }
+                let has_key = !metadata.name.is_empty() && !lacks_namespace;
+                Converted::Malformed { key: has_key.then(|| metadata.key()), problem }
             }
         }
     }

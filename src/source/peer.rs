@@ -19,7 +19,7 @@ use super::Feed;
 use super::status::SourceStatus;
 
 /// Subject of the [condition](super::conditions::Conditions::set_error) that says why the link is down.
-const LINK: &str = "its peer";
+const LINK_CONDITION: &str = "its peer";
 /// First pause before a new connection. It is short, because the load balancer may have a replica that works.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
@@ -44,7 +44,7 @@ impl LinkError {
 
 /// Returns why the link of the source with this `status` is down; `None` if it is up, or if the source is no peer.
 pub fn link_problem(status: &SourceStatus) -> Option<String> {
-    status.conditions().errors().find(|(subject, _)| *subject == LINK).map(|(_, text)| text.to_owned())
+    status.conditions().errors().find(|(subject, _)| *subject == LINK_CONDITION).map(|(_, text)| text.to_owned())
 }
 
 /// Reads the peer until `feed.stop` is cancelled. `feed.relist.notify_one()` causes a new request.
@@ -60,7 +60,7 @@ async fn follow(client: &PeerClient, feed: &Feed) {
     // The status keeps the UID and the versions of a snapshot, but forgets those of an earlier source.
     status.take_restored_sync_point();
     status.start_source();
-    status.conditions().set_error(LINK, Some(format!("{address}: not connected yet")));
+    status.conditions().set_error(LINK_CONDITION, Some(format!("{address}: not connected yet")));
 
     let mut decoder = StreamDecoder::new(feed);
     let mut pause = MIN_PAUSE;
@@ -77,7 +77,7 @@ async fn follow(client: &PeerClient, feed: &Feed) {
             logged_reasons.clear();
         }
         status.count_error(error.reason);
-        status.conditions().set_error(LINK, Some(format!("{address}: {error}")));
+        status.conditions().set_error(LINK_CONDITION, Some(format!("{address}: {error}")));
         // Each restart of a replica ends a stream. If no other replica answers, the next error is logged.
         let is_new = logged_reasons.insert(error.reason);
         if is_new && error.reason != ErrorReason::Gone {
@@ -88,14 +88,15 @@ async fn follow(client: &PeerClient, feed: &Feed) {
     }
 }
 
-/// Reads one stream until it fails, or until the index needs new lists.
+/// Reads one stream until it fails, or until `feed.relist` asks for all objects again, which needs a new stream.
 async fn read_stream(client: &PeerClient, feed: &Feed, decoder: &mut StreamDecoder<'_>) -> Result<(), LinkError> {
     let mut stream = client.open(decoder.start_stream()).await?;
     loop {
-        let was_listed = decoder.is_listed();
+        // A stream starts with lists of all objects. A request for new lists waits until these are complete.
+        let had_all_objects = decoder.is_listed();
         let block = tokio::select! {
             block = stream.next_block() => block?,
-            () = feed.relist.notified(), if was_listed => return Ok(()),
+            () = feed.relist.notified(), if had_all_objects => return Ok(()),
         };
         let mut updates = Vec::new();
         let result = decoder.decode(&block, &mut updates);
@@ -103,12 +104,14 @@ async fn read_stream(client: &PeerClient, feed: &Feed, decoder: &mut StreamDecod
             // The queue is only closed while the process ends.
             let _ = feed.updates.send((feed.cluster.clone(), update)).await;
         }
+        // The updates before an invalid line still count.
         result?;
-        if decoder.is_listed() && !was_listed {
-            feed.status.conditions().set_error(LINK, None);
+        if decoder.is_listed() && !had_all_objects {
+            // The link works, so its error is cleared.
+            feed.status.conditions().set_error(LINK_CONDITION, None);
             info!(cluster = %feed.config.name, address = %client.link.address, "reading the peer");
         }
-        // Other clusters share this thread, and received blocks need no wait.
+        // While blocks are buffered, the loop may never suspend. This yields to the other clusters on the thread.
         tokio::task::coop::consume_budget().await;
     }
 }

@@ -91,6 +91,7 @@ pub struct Control {
     overrides: Overrides,
     latency: LatencyTracker,
     compilation: Compilation,
+    /// Writer of the record table, from which queries are answered.
     publisher: Publisher,
     /// Failovers and recoveries that are not reported yet.
     open_events: Vec<OpenEvent>,
@@ -375,7 +376,8 @@ impl Control {
         self.updater().apply_shedding_changes(changed);
     }
 
-    /// Counts a ballot that was just written. Lists say nothing about the age of ballots, and deleted ones expire.
+    /// Counts a ballot that was just written. Lists are ignored, because they do not show the age of a ballot.
+    /// Deletions are ignored, because ballots expire.
     fn apply_ballot(&mut self, cluster: ClusterId, update: Update) {
         if let (Some(health), Update::Apply(Object::Ballot(ballot))) = (&mut self.overrides.health, update) {
             self.latency.apply_report(cluster, &ballot.latency, self.now);
@@ -772,18 +774,21 @@ impl Control {
         self.overrides.health.as_ref()
     }
 
-    /// Returns the key under which the load balancers of a name are probed and resolved: that of its candidate set, if any.
+    /// Returns the key under which the load balancers of a name are probed and resolved: that of its candidate set (the
+    /// host names that share its table entry), or else the name itself.
     pub fn shared_key<'a>(&'a self, name: &'a FederatedKey) -> &'a FederatedKey {
         self.publisher.set_of(name).map_or(name, |set| &set.key)
     }
 
-    /// Returns the probed addresses of a name in ascending order. One with an HTTP or gRPC probe appears twice: first for the
-    /// shared TCP probe.
+    /// Returns the probed addresses of a name in ascending order. An address with an HTTP or gRPC probe has two
+    /// entries: first the TCP probe that all names at the address share, then that HTTP or gRPC probe.
     pub fn probed_addresses(&self, name: &FederatedKey) -> Vec<(&ProbedAddress, &AddressState)> {
         let Some(health) = self.health() else { return Vec::new() };
-        let set_key = self.publisher.set_of(name).map(|set| &set.key);
-        let keys = set_key.into_iter().chain([name]);
+        // Host names that share a table entry form a candidate set, and their load balancers are probed under its key.
+        let candidate_set_key = self.publisher.set_of(name).map(|set| &set.key);
+        let keys = candidate_set_key.into_iter().chain([name]);
         let mut addresses: Vec<_> = keys.flat_map(|key| health.addresses_of(key)).collect();
+        // The shared TCP probe has `service: None`, which sorts first.
         addresses.sort_by_key(|(address, _)| *address);
         addresses
     }

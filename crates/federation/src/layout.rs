@@ -155,7 +155,7 @@ impl NamespaceLayout {
 
         // The remaining fields depend on the assignments, which need the fields above.
         if layout.obstacle.is_none() {
-            layout.leave_lost_clusters(clusters);
+            layout.remove_unusable_clusters(clusters);
         }
         for object in objects.iter().filter(|object| object.is_stateful) {
             if let Some(target) = layout.assign(object, clusters.iter().copied()).unconfirmed {
@@ -168,19 +168,22 @@ impl NamespaceLayout {
         layout
     }
 
-    /// Removes the lost clusters from `usable`, and the spare clusters that lack an operator unless no other remains.
-    fn leave_lost_clusters(&mut self, clusters: &[LayoutCluster]) {
+    /// Removes the lost (dead) clusters from `usable`, so that later ones in the order replace them. Also removes the
+    /// replacements that lack the operator for a custom resource of the namespace, unless no cluster would remain.
+    fn remove_unusable_clusters(&mut self, clusters: &[LayoutCluster]) {
+        // A cluster that is no longer a member stays: it is only in the order because it has the namespace's data.
         self.usable.retain(|name| find_cluster(clusters, name).is_none_or(|cluster| !cluster.is_lost));
 
-        // The regular clusters are those that the namespace uses while no cluster is lost.
-        let greatest_width = self.settled_widths.values().copied().fold(self.width, usize::max);
-        let regular = &self.order[..greatest_width];
-        let mut served = self.usable.clone();
-        served.retain(|name| {
-            regular.contains(name) || find_cluster(clusters, name).is_none_or(|cluster| cluster.unserved.is_none())
+        // While no cluster is lost, the namespace uses as many clusters as its widest workload. The rest are replacements.
+        let regular_count = self.settled_widths.values().copied().fold(self.width, usize::max);
+        let regular_clusters = &self.order[..regular_count];
+        let mut suitable = self.usable.clone();
+        suitable.retain(|name| {
+            let lacks_operator = find_cluster(clusters, name).is_some_and(|cluster| cluster.unserved.is_some());
+            regular_clusters.contains(name) || !lacks_operator
         });
-        if !served.is_empty() {
-            self.usable = served;
+        if !suitable.is_empty() {
+            self.usable = suitable;
         }
     }
 
@@ -244,7 +247,8 @@ impl NamespaceLayout {
         Cow::from(&self.usable[..count.min(self.usable.len())])
     }
 
-    /// Returns the width of the namespace, or the greater one that the workload `key` has settled at.
+    /// Returns the number of clusters among which the workload `key` is divided: the width of the namespace, or the
+    /// workload's entry in `settled_widths` if that is greater.
     fn width_of(&self, key: &ObjectRef) -> usize {
         // Most namespaces have no settled widths, and `width_key` allocates.
         if self.settled_widths.is_empty() {
@@ -270,7 +274,7 @@ impl NamespaceLayout {
         self.order.iter().filter(|name| used.contains(*name)).cloned().collect()
     }
 
-    /// Returns [`NamespaceLayout::gaps`].
+    /// Returns each Service that lacks endpoints in clusters that run pods of the namespace, with these clusters.
     fn find_gaps(
         &self,
         objects: &[&FederatedObject],
@@ -444,8 +448,8 @@ fn unconfirmed_target<'a>(
     if !leaves_data {
         return None;
     }
-    let mut new = targets.iter().filter(|target| data_clusters(object).all(|name| *name != ***target));
-    new.find(|target| !may_start_empty(defaults, object, target))
+    let mut without_data = targets.iter().filter(|target| data_clusters(object).all(|name| *name != ***target));
+    without_data.find(|target| !may_start_empty(defaults, object, target))
 }
 
 /// Returns [`NamespaceLayout::order`], and the objects whose data keeps the home from being the cluster that the annotations choose.
@@ -483,19 +487,19 @@ fn order(
 
     // Objects that would start empty in the desired home keep the home in a cluster with their data. That cluster need not
     // be selected: it may have left the federation or lost a label.
-    let held: Vec<&FederatedObject> = followers
+    let blocking_objects: Vec<&FederatedObject> = followers
         .iter()
         .copied()
         .filter(|object| desired.is_none() || unconfirmed_target(defaults, object, desired.as_slice()).is_some())
         .collect();
-    let candidates = held.iter().flat_map(|object| data_clusters(object));
+    let candidates = blocking_objects.iter().flat_map(|object| data_clusters(object));
     let Some(home) = candidates.min_by_key(|name| rank_in(&defaults.recorded_order, name)) else {
         return (order, Vec::new());
     };
     order.retain(|name| **name != *home);
     order.insert(0, home.into());
     let unconfirmed = match desired {
-        Some(desired) => held.iter().map(|object| (object.key.clone(), desired.clone())).collect(),
+        Some(desired) => blocking_objects.iter().map(|object| (object.key.clone(), desired.clone())).collect(),
         None => Vec::new(),
     };
     (order, unconfirmed)
@@ -534,7 +538,7 @@ fn replicas_of(object: &FederatedObject, autoscaled: &BTreeMap<ObjectRef, Autosc
     autoscaled.get(&object.key).map(|autoscaled| autoscaled.replicas).or(object.replicas)
 }
 
-/// Returns [`NamespaceLayout::autoscaled`].
+/// Returns the replicas of each workload that an autoscaler among `objects` targets.
 fn autoscaled(objects: &[&FederatedObject]) -> BTreeMap<ObjectRef, Autoscaled> {
     let replicas: BTreeMap<&ObjectRef, u32> =
         objects.iter().filter_map(|object| Some((&object.key, object.replicas?))).collect();

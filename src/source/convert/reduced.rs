@@ -28,7 +28,7 @@ use super::namespaces::{MAX_LABELS, MAX_TERMS, is_within_limits};
 use super::routes::{MAX_MATCHES, MAX_REASON_LENGTH};
 use super::{
     Converted, Fault, MAX_ADDRESSES, MAX_BACKENDS, MAX_CLUSTER_IPS, MAX_ENDPOINTS, MAX_HOSTNAMES, MAX_HOSTS,
-    MAX_INGRESS, MAX_LISTENERS, MAX_PARENTS, is_in_other_namespace,
+    MAX_INGRESS, MAX_LISTENERS, MAX_PARENTS, is_in_excluded_namespace,
 };
 use crate::files::snapshot::SnapshotLine;
 use crate::source::raw::JsonObject;
@@ -46,7 +46,7 @@ pub fn is_valid_key(key: &ObjectKey) -> bool {
 /// Decodes and checks the object that a peer sends under `key`. `line` has the form of a line of a snapshot; it is `None`
 /// if the peer has no valid version.
 pub fn from_reduced(kind: ObjectKind, key: ObjectKey, line: Option<&str>, cluster: &ClusterConfig) -> Converted {
-    if is_in_other_namespace(kind, &key.namespace, cluster) {
+    if is_in_excluded_namespace(kind, &key.namespace, cluster) {
         return Converted::NotExported(key, Reason::OtherNamespace);
     }
     let is_wanted = match kind {

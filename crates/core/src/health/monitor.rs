@@ -264,10 +264,10 @@ impl HealthMonitor {
         &mut self,
         key: &FederatedKey,
         backends: &[ClusterBackend],
-        hostname: &BalancerNameLookup<'_>,
+        lookup_name: &BalancerNameLookup<'_>,
         now: Moment,
     ) {
-        let wanted = self.wanted_probes(key, backends, hostname);
+        let wanted = self.wanted_probes(key, backends, lookup_name);
         let addresses = wanted.keys().cloned().collect();
         for (address, probes) in wanted {
             self.set_probes(&address, probes, now);
@@ -288,7 +288,7 @@ impl HealthMonitor {
         &mut self,
         key: &FederatedKey,
         backends: &[ClusterBackend],
-        hostname: &BalancerNameLookup<'_>,
+        lookup_name: &BalancerNameLookup<'_>,
     ) -> BTreeMap<ProbedAddress, Vec<Probe>> {
         let mut wanted = BTreeMap::<ProbedAddress, Vec<Probe>>::new();
         for backend in backends {
@@ -297,7 +297,7 @@ impl HealthMonitor {
             }
             let cluster = self.config.cluster(backend.cluster);
             let ips = IngressAddresses::new(backend, cluster).internal.into_iter();
-            for (address, probe) in ips.flat_map(|ip| probes_of(key, backend, &cluster.name, ip, hostname)) {
+            for (address, probe) in ips.flat_map(|ip| probes_of(key, backend, &cluster.name, ip, lookup_name)) {
                 let ip = probe.address;
                 if may_be_probed(ip) && !belongs_to_another_cluster(ip, backend.cluster, &self.config.clusters) {
                     wanted.entry(address).or_default().push(probe);
@@ -849,8 +849,8 @@ impl HealthMonitor {
         self.addresses.iter()
     }
 
-    /// Returns the addresses of a service in ascending order. One with an HTTP or gRPC probe appears twice: first for the
-    /// shared TCP probe.
+    /// Returns the addresses of a service in ascending order. An address with an HTTP or gRPC probe has two entries:
+    /// first the TCP probe that all services at the address share, then the service's own probe.
     pub fn addresses_of(
         &self,
         service: &FederatedKey,

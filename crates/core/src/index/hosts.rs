@@ -170,8 +170,8 @@ impl HostObjects {
         let old = self.routes.get(&route.key);
         let old_addresses = old.as_ref().map(|old| &old.addresses);
         let key = StoredKey::Route(route.key.clone());
-        let is_grace_changed = self.keep_lost_addresses(&key, old_addresses, &mut route.addresses, now);
-        if is_grace_changed || old.as_ref() != Some(&route) {
+        let grace_started_or_ended = self.update_address_grace(&key, old_addresses, &mut route.addresses, now);
+        if grace_started_or_ended || old.as_ref() != Some(&route) {
             self.set_route(&route.key.clone(), Some(route));
         }
     }
@@ -182,8 +182,8 @@ impl HostObjects {
         let old = self.gateways.by_key.get(&gateway.key).cloned();
         let old_addresses = old.as_ref().map(|old| &old.addresses);
         let key = StoredKey::Gateway(gateway.key.clone());
-        let is_grace_changed = self.keep_lost_addresses(&key, old_addresses, &mut gateway.addresses, now);
-        if is_grace_changed || old.as_ref() != Some(&gateway) {
+        let grace_started_or_ended = self.update_address_grace(&key, old_addresses, &mut gateway.addresses, now);
+        if grace_started_or_ended || old.as_ref() != Some(&gateway) {
             self.set_gateway(&gateway.key.clone(), Some(gateway));
         }
     }
@@ -363,8 +363,8 @@ impl HostObjects {
     }
 
     /// Copies the `old` addresses of a Gateway or Ingress into `new` if its status has lost all addresses. They are then
-    /// served for a grace period. Returns true if this call starts or ends that period.
-    fn keep_lost_addresses(
+    /// served for a grace period. Returns true if this call starts or ends that period, which changes the object's readiness.
+    fn update_address_grace(
         &mut self,
         key: &StoredKey,
         old: Option<&GatewayAddresses>,

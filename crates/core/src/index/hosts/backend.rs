@@ -35,7 +35,7 @@ pub(super) struct BackendBuilder<'a> {
     pub has_application: bool,
     /// Ports on which other clusters have a ready path for the name.
     pub ports_elsewhere: Vec<NonZeroU16>,
-    /// Parts of the requests that ready paths of other clusters serve, in ascending order.
+    /// Parts of the requests, such as HTTPS or one rule, that ready paths of other clusters serve, in ascending order.
     pub parts_elsewhere: Vec<PartElsewhere>,
     /// Problems of the cluster's routes that were found so far.
     pub notes: Vec<Note>,
@@ -73,30 +73,32 @@ impl<'a> BackendBuilder<'a> {
         paths
     }
 
-    /// Returns the parents of `route` that have a listener for the host name. Adds a note for each missing parent, and
-    /// one if no parent has such a listener.
+    /// Returns the parents of `route` that have a listener for the host name. Adds a note for each missing Gateway or
+    /// ListenerSet, and one if no parent has such a listener.
     fn attachments(&mut self, route: &'a Route) -> Vec<Attachment<'a>> {
         let mut attachments = Vec::new();
-        let mut without_listener = None;
+        let mut parent_without_listener = None;
         for parent in &route.parents {
-            let Some(listener_owner) = self.find_gateway(route, &parent.gateway) else { continue };
-            // The parent is either a ListenerSet, which names its Gateway, or the Gateway itself.
+            let Some(listener_owner) = self.find_parent_or_report(route, &parent.gateway) else { continue };
+            // The route refers either to a ListenerSet, whose own `parent` is the Gateway, or to the Gateway itself.
             let gateway = match &listener_owner.parent {
-                Some(key) => self.find_gateway(route, key),
+                Some(gateway_key) => self.find_parent_or_report(route, gateway_key),
                 None => Some(listener_owner),
             };
             let Some(gateway) = gateway else { continue };
             let listeners = self.objects.hosts().gateways.serving_listeners(route, parent, listener_owner, self.host);
             if listeners.is_empty() {
-                without_listener = Some(&parent.gateway);
+                parent_without_listener = Some(&parent.gateway);
             } else {
                 attachments.push(Attachment { parent, gateway, listener_owner, listeners });
             }
         }
+        // A route without host names gets this placeholder only so that its missing Gateway can be reported.
+        let is_placeholder = *self.host == HostName::unnamed();
         // The parents of a route can serve different ones of its host names, so one parent with a listener is enough.
-        if let Some(key) = without_listener
+        if let Some(key) = parent_without_listener
             && attachments.is_empty()
-            && *self.host != HostName::unnamed()
+            && !is_placeholder
         {
             self.report(route, Reason::NoListener(key.clone()));
         }
@@ -116,7 +118,7 @@ impl<'a> BackendBuilder<'a> {
 
     /// Returns the Gateway or ListenerSet `key`, to which `route` refers. If it is not stored, a note says whether it
     /// is missing or is in a namespace that Signpost does not read.
-    fn find_gateway(&mut self, route: &Route, key: &GatewayKey) -> Option<&'a Gateway> {
+    fn find_parent_or_report(&mut self, route: &Route, key: &GatewayKey) -> Option<&'a Gateway> {
         let gateway = self.objects.hosts().gateways.by_key.get(key);
         if gateway.is_none() {
             let is_read = self.cluster.namespaces.allows(key.namespace.as_str());
@@ -188,12 +190,12 @@ impl<'a> BackendBuilder<'a> {
         let ports = client_ports(&serving_paths);
         let bindings = https_bindings(&serving_paths);
         let mut probe = self.gateway_probe(&best_paths, &serving_paths, &ports);
-        let mut numbers: Vec<NonZeroU16> = ports.iter().map(|(number, _)| *number).collect();
+        let mut port_numbers: Vec<NonZeroU16> = ports.iter().map(|(number, _)| *number).collect();
         // A plain TCP probe is shared with the other names behind the Gateway. It uses the backend's first port, so the
         // backend gets the probe's port instead of a probe of its own.
         let plain_probe = probe.take_if(|probe| probe.is_default());
         if let Some(port) = plain_probe.and_then(|probe| probe.port) {
-            numbers = vec![port];
+            port_numbers = vec![port];
         }
 
         // For each setting, the oldest route that has it decides. The Gateway gives the defaults.
@@ -206,7 +208,10 @@ impl<'a> BackendBuilder<'a> {
             ingress: sorted_unique(first.addresses.ips.iter().copied()),
             hostnames: sorted_unique(first.addresses.hostnames.iter().cloned()),
             is_internal: first.is_internal,
-            ports: numbers.into_iter().map(|number| Port { name: None, protocol: Protocol::Tcp, number }).collect(),
+            ports: port_numbers
+                .into_iter()
+                .map(|number| Port { name: None, protocol: Protocol::Tcp, number })
+                .collect(),
             ready: unready.is_none(),
             is_below_minimum: incomplete.is_some() || is_below_minimum(&best_paths, self.objects),
             overrides,

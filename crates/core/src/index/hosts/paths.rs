@@ -27,7 +27,7 @@ use crate::model::{
     Reason, Route, RouteBackend, RouteParent, RouteRule, ServiceKey, prefer,
 };
 
-/// Reasons of `Programmed: False` that concern the address or the pods, about which the gateway's Service knows better.
+/// Reasons of `Programmed: False` that concern the address or the pods, for which the gateway's Service is better evidence.
 const SERVICE_REASONS: [&str; 3] = ["AddressNotAssigned", "AddressNotUsable", "NoResources"];
 
 /// Port of a load balancer, with the protocol that the gateway expects on it.
@@ -230,10 +230,10 @@ impl<'a> Path<'a> {
             let fault = objects.hosts().gateways.find_rival(attachment.gateway, listener, host);
             listeners.push(CheckedListener { listener, fault });
         }
-        let has_rival: Vec<bool> = listeners.iter().map(|checked| checked.fault.is_some()).collect();
-        self.profile.add(has_rival);
+        let is_overridden: Vec<bool> = listeners.iter().map(|checked| checked.fault.is_some()).collect();
+        self.profile.add(is_overridden);
 
-        // The fault of the listener that gets the requests explains most, so listeners without a rival come first.
+        // The fault of the listener that gets the requests explains most, so those that a more specific one overrides come last.
         listeners.sort_by_key(|checked| checked.fault.is_some());
         for CheckedListener { listener, fault } in &mut listeners {
             if fault.is_none() && matches!(listener.programmed, Condition::False(_)) {
@@ -269,7 +269,7 @@ impl<'a> Path<'a> {
     fn find_services(&mut self, objects: &'a ClusterObjects) {
         let search = ServiceSearch { objects, gateway: self.gateway, ports: &self.ports };
         self.services = search.find(self.addresses, self.status_addresses());
-        // Without a declaration, only a Service with a published address says who can reach that address.
+        // Without a declaration, the Services that have a published address decide whether it is internal.
         self.is_internal = if let Some(is_internal) = self.declared_is_internal() {
             is_internal
         } else if self.services.iter().all(|service| service.has_address(self.addresses)) {
@@ -348,23 +348,26 @@ impl<'a> Path<'a> {
         }
     }
 
-    /// Reports whether `ResolvedRefs: False` with this `reason` can only concern a backend that answers no client, such as
-    /// a canary with the weight 0 whose Service does not exist yet.
+    /// Reports whether `ResolvedRefs: False` with this `reason` can only concern a backend that gets no requests, such as
+    /// a canary with the weight 0 whose Service does not exist yet. The condition is then no evidence against the path.
     fn blames_idle_backend(&self, reason: &str, objects: &ClusterObjects) -> bool {
         let has_idle_backend = self.rule.split.as_ref().is_some_and(|split| split.has_idle_backend);
+        // A backend that is no Service cannot be checked, so it may be the cause.
         if !has_idle_backend || self.rule.has_unknown_backend {
             return false;
         }
-        // `rule.backends` has only the backends that get requests. The reason must fit none of them.
-        self.rule.backends.iter().all(|backend| match reason {
+        // `rule.backends` has only the backends that get requests.
+        let may_blame_active_backend = self.rule.backends.iter().any(|backend| match reason {
             "BackendNotFound" => {
                 let state = objects.services.port_state(&backend.service, backend.port.as_ref());
-                !matches!(state, PortState::MissingService | PortState::MissingPort)
+                matches!(state, PortState::MissingService | PortState::MissingPort)
             }
             // Only a reference to another namespace needs a ReferenceGrant.
-            "RefNotPermitted" => backend.service.namespace == self.route.key.namespace,
-            _ => false,
-        })
+            "RefNotPermitted" => backend.service.namespace != self.route.key.namespace,
+            // Any other reason can concern any backend.
+            _ => true,
+        });
+        !may_blame_active_backend
     }
 
     /// Counts against the path if the gateway has no load balancer, or no ready pod for one of its ports. A gateway
