@@ -27,7 +27,7 @@ pub struct CheckReport {
     file: PathBuf,
     pub valid: bool,
     /// Errors that make the configuration invalid.
-    problems: Vec<String>,
+    pub(super) problems: Vec<String>,
     warnings: Vec<String>,
     /// Sentences about the clusters whose Services the check does not know.
     notes: Vec<String>,

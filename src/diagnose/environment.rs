@@ -16,6 +16,7 @@ use signpost_core::model::probe_spec::RECOMMENDED_PROBE;
 use signpost_core::model::{Label, View, ViewRule, count_of};
 use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Schema, ZoneConfig};
 
+use super::check::CheckReport;
 use super::cluster::{diagnose_cluster, diagnose_voters};
 use super::known_uids::KnownUids;
 use super::lookup::find_name_servers;
@@ -32,20 +33,25 @@ use crate::source::access::runtime;
 use crate::source::dispatch;
 use crate::source::secrets::{LABEL, SecretError, list_once as list_secrets};
 
-/// Runs all checks. `stubs` are DNS servers inside clusters that must forward the zones to Signpost.
+/// Runs all checks, first those of `signpost check`. `stubs` are DNS servers inside clusters that must forward the zones to Signpost.
 pub fn run(path: &Path, stubs: &[SocketAddr], report: &mut FindingSink<'_>) {
+    let check = CheckReport::new(path);
+    for problem in &check.problems {
+        report("configuration", &Finding::failed(problem));
+    }
     match LoadedConfig::load(path) {
+        // The problems above have the reason.
+        Err(_) if !check.valid => {}
         Err(error) => {
             // Each line is one problem, and begins with its file.
             for problem in error.to_string().lines() {
                 report("configuration", &Finding::failed(problem));
             }
         }
-        Ok(mut loaded) => {
-            let text = format!("{} and its zone files are valid", path.display());
-            report("configuration", &Finding::passed(text));
-            if let Some(error) = loaded.location_files.take_unusable_file() {
-                report("location", &Finding::warned(error.to_string()));
+        Ok(loaded) => {
+            if check.valid {
+                let text = format!("{} and its zone files are valid", path.display());
+                report("configuration", &Finding::passed(text));
             }
             for warning in loaded.location_files.errors.iter().filter(|error| error.is_warning()) {
                 report("location", &Finding::warned(warning.to_string()));
@@ -69,9 +75,6 @@ fn check_environment(loaded: &LoadedConfig, report: &mut FindingSink<'_>) {
 
     for warning in zones.iter().flat_map(|zone| &zone.warnings) {
         report("zone file", &Finding::warned(warning.to_string()));
-    }
-    for problem in crate::config::signing::validation_problems(&config, zones) {
-        report("zone file", &Finding::failed(problem));
     }
     for warning in config.listener_warnings().into_iter().chain(loaded.certificates.warnings()) {
         report("listener", &Finding::warned(warning));

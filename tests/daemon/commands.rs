@@ -107,3 +107,13 @@ fn the_printed_undo_command_works_when_it_is_pasted() {
     let (_, undo) = output.split_once("to undo: ").expect("a command");
     assert_eq!(shell(demo.path(), undo), Ok("cluster-2: directive deleted (not confirmed)\n".to_owned()));
 }
+
+#[test]
+fn diagnose_begins_with_the_problems_that_check_finds() {
+    let demo = Demo::new();
+    fs::write(demo.path().join("config/demo/cluster-1/broken.yaml"), "kind: [").expect("a writable directory");
+    let checked = shell(demo.path(), "signpost check --config config/demo.yaml").expect_err("an invalid manifest");
+    let problem = checked.lines().find_map(|line| line.strip_prefix("problem: ")).expect(&checked);
+    let diagnosed = shell(demo.path(), "signpost diagnose --config config/demo.yaml | head -n 1");
+    assert_eq!(diagnosed, Ok(format!("FAILED  configuration: {problem}\n")));
+}
