@@ -5,9 +5,10 @@ mod dump;
 mod explain;
 mod federate;
 mod findings;
-mod init;
+mod help;
 mod keys;
 mod server;
+mod setup;
 mod signals;
 mod status;
 
@@ -15,10 +16,11 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;
 use std::io::{IsTerminal, Write};
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::panic::PanicHookInfo;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use directives::DirectiveArgs;
 use ipnet::IpNet;
 use serde::Serialize;
@@ -33,7 +35,7 @@ use crate::directives::{DirectiveCommand, DirectiveOptions};
 use crate::log_queue::LOG_QUEUE;
 use crate::report::dump::DumpRequest;
 use crate::report::history::{HistoryReport, HistoryRequest};
-use crate::setup::ContextSelection;
+use crate::setup::{ContextSelection, ZoneSelection, trial_config};
 
 /// Exit code for a failed command or a check that found problems.
 const EXIT_FAILURE: u8 = 1;
@@ -44,11 +46,9 @@ const EXIT_FAILURE: u8 = 1;
 /// clusters by distance. A client outside of all clusters gets only the load balancers.
 #[derive(Debug, Parser)]
 #[command(name = "signpost", version, max_term_width = 100)]
-#[command(
-    after_help = "Try it with two contexts of your kubeconfig, and a Service `cart` of type LoadBalancer in `shop`:\n  \
+#[command(after_help = "Try it with two contexts of your kubeconfig, and a LoadBalancer Service `cart` in `shop`:\n  \
         signpost serve --zone fed.example.com --context berlin --context oregon\n  \
-        dig -p 8053 @127.0.0.1 cart.shop.fed.example.com"
-)]
+        dig -p 8053 @127.0.0.1 cart.shop.fed.example.com")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -56,23 +56,38 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Write signpost.yaml, and install Signpost in your clusters with Helm.
+    /// Install Signpost in new clusters, and write signpost.yaml.
     ///
-    /// Shows its plan and asks before it changes anything. Run it again to apply a changed file, to complete an interrupted
-    /// run, or to add the clusters of further --context options. With --local, it prepares a server on this machine instead.
-    Init(init::InitArgs),
+    /// Shows its plan and asks before it changes anything. Run it again to complete an interrupted run, or with --context to
+    /// add a cluster. With --local, it prepares a server on this machine instead.
+    Init(setup::InitArgs),
+    /// Give a changed signpost.yaml to all clusters, or upgrade them.
+    ///
+    /// Shows its plan and asks before it changes anything. To upgrade, change `chart.image.tag`, and run this command with the
+    /// new program. --context is needed only if a cluster's context has another name than before.
+    ///
+    /// After `init --local`, it restores missing accounts and revoked tokens. `signpost reload` applies a changed file there.
+    Apply(setup::ChangeArgs),
+    /// Remove Signpost from the clusters in --context, or from all clusters.
+    ///
+    /// Shows its plan and asks before it changes anything. It deletes only objects that `init` has created, and nothing that a
+    /// Helm release still needs.
+    Remove(setup::ChangeArgs),
     /// Serve DNS until SIGTERM or SIGINT.
     ///
-    /// With --zone or --hosts and --context, it needs no file: it reads the clusters with your kubeconfig, listens on
-    /// 127.0.0.1:8053, also returns private addresses, and lets every namespace use every host name.
+    /// With --zone or --hosts and --context, it runs a trial that needs no file and changes nothing in the clusters. The trial
+    /// reads them with your kubeconfig, probes their load balancers over TCP, and listens on 127.0.0.1:8053. It also returns
+    /// private addresses, and lets every namespace use every host name.
     ///
     /// SIGHUP reloads the configuration.
-    #[command(mut_arg("config", |config| config.conflicts_with("ContextSelection")))]
+    #[command(mut_arg("config", |config| config.conflicts_with_all(["ZoneSelection", "ContextSelection"])))]
     Serve {
         #[command(flatten)]
         config: ConfigFile,
         #[command(flatten)]
-        selection: ContextSelection,
+        zones: ZoneSelection,
+        #[command(flatten)]
+        contexts: ContextSelection,
         /// Reload the configuration when its file changes.
         #[arg(long)]
         watch: bool,
@@ -95,7 +110,7 @@ enum Command {
         #[command(flatten)]
         logging: LogArgs,
     },
-    /// Run the control plane that copies objects of the federation API to all clusters, until SIGTERM or SIGINT.
+    /// Copy the objects of the federation API to all clusters, until SIGTERM or SIGINT.
     ///
     /// SIGHUP reloads the list of clusters.
     #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -108,9 +123,9 @@ enum Command {
         #[command(subcommand)]
         command: Option<FederateCommand>,
     },
-    /// Validate a configuration with its zone files and manifests, and list the services and host names it would serve.
+    /// Validate the configuration and its files, without asking any server.
     ///
-    /// API servers are not queried; only the kubeconfigs are read. Exits with 1 if there is a problem.
+    /// Also lists the services and host names in manifests. `signpost diagnose` goes on to check the clusters. Exits with 1 if there is a problem.
     Check {
         #[command(flatten)]
         config: ConfigFile,
@@ -127,16 +142,18 @@ enum Command {
         #[command(flatten)]
         output: Output,
     },
-    /// Explain an answer: the view, the client location, and each candidate with its band and the reason.
+    /// Explain why an answer has these addresses.
+    ///
+    /// Shows the view, the client location, and each candidate with its band and the reason.
     ///
     /// Queries the running server over its admin address. With --offline, computes the answer from the
     /// configuration and the manifests.
     ///
     /// Bands are groups of equally near clusters. Band 1 is the nearest.
     Explain(explain::ExplainArgs),
-    /// Check the environment of this instance, and suggest a fix for each problem.
+    /// Check the configuration, the clusters and the delegation, and suggest fixes.
     ///
-    /// Checks the configuration and zone files; the directory of `state`; API server, clock, identity and
+    /// Begins with `signpost check`. Then checks the directory of `state`; API server, clock, identity and
     /// permissions of each cluster; the running server and its listeners over UDP and TCP; the SOA record on
     /// all name servers; the delegation; and DNSSEC keys and DS records. Exits with 1 if a check failed.
     ///
@@ -203,7 +220,7 @@ enum Command {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Delete the directive that `drain` or `force-up` wrote.
+    /// End a drain.
     Undrain {
         #[command(flatten)]
         target: DirectiveArgs,
@@ -217,8 +234,11 @@ enum Command {
         target: DirectiveArgs,
         #[command(flatten)]
         options: DirectiveOptions,
+        /// End an earlier force-up, so that probes and votes count again.
+        #[arg(long, conflicts_with = "DirectiveOptions")]
+        undo: bool,
     },
-    /// Show, create, import, export and replace the DNSSEC keys of zones, and create keys for peers.
+    /// Manage the DNSSEC keys of zones, and create keys for peers.
     ///
     /// Without a command, shows the keys in the directory, the DS record that each parent zone needs, and the next step of a
     /// rollover.
@@ -227,7 +247,7 @@ enum Command {
     ///
     /// `signpost init --local` does this for the account that reads a cluster. Voters, the federation and registered clusters need
     /// further kubeconfigs. Only the owner can read the file.
-    Kubeconfig(init::KubeconfigArgs),
+    Kubeconfig(setup::KubeconfigArgs),
     /// Print the completions for a shell.
     ///
     /// For bash, add this line to ~/.bashrc: source <(signpost completions bash)
@@ -265,12 +285,13 @@ struct ConfigFile {
 impl ConfigFile {
     /// Returns the path in the option, or else that of the default file if it exists.
     fn path(&self) -> Result<PathBuf, String> {
-        let default = || Some(PathBuf::from(DEFAULT_FILE)).filter(|path| path.exists());
-        self.path.clone().or_else(default).ok_or_else(|| {
-            format!(
+        match &self.path {
+            Some(path) => Ok(path.clone()),
+            None if Path::new(DEFAULT_FILE).exists() => Ok(DEFAULT_FILE.into()),
+            None => Err(format!(
                 "this directory has no {DEFAULT_FILE}: name a file with --config, or create one with `signpost init`"
-            )
-        })
+            )),
+        }
     }
 }
 
@@ -326,32 +347,49 @@ enum LogFormat {
 }
 
 pub fn main() -> ExitCode {
-    let code = run(Arguments::parse().command).unwrap_or_else(|error| fail(&error));
+    let code = run(parse_arguments().command).unwrap_or_else(|error| fail(&error));
     LOG_QUEUE.drain();
     code
 }
 
+/// Returns the definition of all commands and options.
+fn program() -> clap::Command {
+    help::group_commands(Arguments::command())
+}
+
+/// Parses the command line. Ends the process after an error, and after it has printed the help.
+fn parse_arguments() -> Arguments {
+    let parsed = program().try_get_matches().and_then(|matches| Arguments::from_arg_matches(&matches));
+    parsed.unwrap_or_else(|mut error| {
+        let command = std::env::args_os().nth(1).unwrap_or_default();
+        help::suggest_other_command(&program(), &command.to_string_lossy(), &mut error);
+        error.exit()
+    })
+}
+
 fn run(command: Command) -> Result<ExitCode, String> {
     let text = match command {
-        Command::Init(arguments) => init::run(&arguments),
-        Command::Serve { config, selection, watch, logging } => {
-            let origin = if selection.is_empty() { ConfigOrigin::File(config.path()?) } else { selection.trial()? };
+        Command::Init(arguments) => setup::init(&arguments),
+        Command::Apply(arguments) => setup::apply(&arguments),
+        Command::Remove(arguments) => setup::remove(&arguments),
+        Command::Serve { config, zones, contexts, watch, logging } => {
+            let origin = if zones.is_empty() && contexts.is_empty() {
+                ConfigOrigin::File(config.path()?)
+            } else {
+                trial_config(&zones, &contexts).map_err(|error| error.to_string())?
+            };
             return run_logged(&logging, || daemon::serve(origin, watch));
         }
         Command::Publish { config, dry_run: false, watch, logging } => {
             let origin = ConfigOrigin::Publish(config.path()?);
             return run_logged(&logging, || daemon::serve(origin, watch));
         }
-        Command::Publish { config, dry_run: true, logging, .. } => {
-            start_logging(logging.log_format, if logging.log == "info" { "warn" } else { &logging.log })?;
-            daemon::serve(ConfigOrigin::DryRun(config.path()?), false)
-                .map(|()| String::new())
-                .map_err(|error| error.to_string())
-        }
+        Command::Publish { config, dry_run: true, logging, .. } => publish_dry_run(&config, &logging),
         Command::Federate { command: Some(FederateCommand::Plan { config, output }), .. } => {
             // Refused Secrets are only logged.
             start_logging(LogFormat::Text, "warn")?;
-            handle_signals(None).and_then(|()| federate::plan(&config, output.format))
+            handle_signals(None)?;
+            federate::plan(&config, output.format)
         }
         Command::Federate { config, logging, command: None } => {
             let config = config.expect("clap requires --config without a subcommand");
@@ -363,7 +401,7 @@ fn run(command: Command) -> Result<ExitCode, String> {
             return Ok(if report.valid { code } else { ExitCode::from(EXIT_FAILURE) });
         }
         Command::Reload { server, output } => output.text(&reload::run(&server.server()?)?),
-        Command::Diagnose(arguments) => return handle_signals(None).and_then(|()| findings::run(&arguments)),
+        Command::Diagnose(arguments) => return findings::run(&arguments),
         Command::Status { server, output, watch } => {
             return Ok(status::run(&server.server(None)?, output.format, watch));
         }
@@ -379,46 +417,66 @@ fn run(command: Command) -> Result<ExitCode, String> {
         }
         Command::Explain(arguments) => explain::run(arguments),
         Command::Drain { target, options, over, yes } => {
-            run_directive(target, DirectiveCommand::Drain { options, over, is_confirmed: yes })
+            directives::run(target, DirectiveCommand::Drain { options, over, is_confirmed: yes })
         }
-        Command::Undrain { target, over } => {
-            run_directive(target, over.map_or(DirectiveCommand::Delete, |over| DirectiveCommand::Undrain { over }))
+        Command::Undrain { target, over: Some(over) } => directives::run(target, DirectiveCommand::Undrain { over }),
+        Command::Undrain { target, over: None } => directives::run(target, DirectiveCommand::DeleteDrain),
+        Command::ForceUp { target, options, undo: false } => {
+            directives::run(target, DirectiveCommand::ForceUp(options))
         }
-        Command::ForceUp { target, options } => run_directive(target, DirectiveCommand::ForceUp(options)),
+        Command::ForceUp { target, undo: true, .. } => directives::run(target, DirectiveCommand::DeleteForceUp),
         Command::Keys(arguments) => keys::run(&arguments),
-        Command::Kubeconfig(arguments) => init::write_kubeconfig(&arguments),
-        Command::Completions { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Arguments::command(), "signpost", &mut script);
-            Ok(String::from_utf8_lossy(&script).into_owned())
-        }
-        Command::Man { directory } => std::fs::create_dir_all(&directory)
-            .and_then(|()| clap_mangen::generate_to(Arguments::command(), &directory))
-            .map(|()| String::new())
-            .map_err(|error| format!("{}: cannot be written: {error}", directory.display())),
+        Command::Kubeconfig(arguments) => setup::write_kubeconfig(arguments),
+        Command::Completions { shell } => Ok(completions(shell)),
+        Command::Man { directory } => match write_manual_pages(&directory) {
+            Ok(()) => Ok(String::new()),
+            Err(error) => Err(format!("{}: cannot be written: {error}", directory.display())),
+        },
         Command::Schema => Ok(include_str!("../config/schema.json").to_owned()),
     };
     Ok(print_result(text))
+}
+
+/// Runs `signpost publish --dry-run`, which prints the objects itself.
+fn publish_dry_run(config: &ConfigFile, logging: &LogArgs) -> Result<String, String> {
+    // The default level would mix the progress of a server with the objects.
+    let filter = if logging.log == "info" { "warn" } else { &logging.log };
+    start_logging(logging.log_format, filter)?;
+    daemon::serve(ConfigOrigin::DryRun(config.path()?), false).map_err(|error| error.to_string())?;
+    Ok(String::new())
+}
+
+fn completions(shell: clap_complete::Shell) -> String {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut program(), "signpost", &mut script);
+    String::from_utf8_lossy(&script).into_owned()
+}
+
+fn write_manual_pages(directory: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(directory)?;
+    clap_mangen::generate_to(program(), directory)
 }
 
 /// Starts the log and runs a command that writes to it.
 fn run_logged<E: Display>(logging: &LogArgs, command: impl FnOnce() -> Result<(), E>) -> Result<ExitCode, String> {
     start_logging(logging.log_format, &logging.log)?;
     // Panics and the final error also use the queue, so that a blocked log cannot keep a failed process alive.
-    std::panic::set_hook(Box::new(|panic| {
-        let trace = Some(Backtrace::capture()).filter(|trace| trace.status() == BacktraceStatus::Captured);
-        LOG_QUEUE.push(
-            format!("signpost: {panic}\n{}", trace.map(|trace| trace.to_string()).unwrap_or_default()).as_bytes(),
-        );
-        LOG_QUEUE.drain();
-    }));
+    std::panic::set_hook(Box::new(log_panic));
     let Err(error) = command() else { return Ok(ExitCode::SUCCESS) };
-    error.to_string().lines().for_each(|line| LOG_QUEUE.push(format!("signpost: {line}\n").as_bytes()));
+    for line in error.to_string().lines() {
+        LOG_QUEUE.push(format!("signpost: {line}\n").as_bytes());
+    }
     Ok(ExitCode::from(EXIT_FAILURE))
 }
 
-fn run_directive(target: DirectiveArgs, command: DirectiveCommand) -> Result<String, String> {
-    handle_signals(None).and_then(|()| directives::run(target, command))
+fn log_panic(panic: &PanicHookInfo<'_>) {
+    let mut message = format!("signpost: {panic}\n");
+    let trace = Backtrace::capture();
+    if trace.status() == BacktraceStatus::Captured {
+        message += &trace.to_string();
+    }
+    LOG_QUEUE.push(message.as_bytes());
+    LOG_QUEUE.drain();
 }
 
 /// Makes termination signals also kill running credential plugins, and print `advice`. Commands that may start a plugin call
@@ -442,19 +500,21 @@ fn fail(error: &str) -> ExitCode {
 
 /// Prints the text on standard output, or the error on standard error. A closed pipe is not an error.
 fn print_result(text: Result<String, String>) -> ExitCode {
-    match text.map(|text| std::io::stdout().write_all(text.as_bytes())) {
-        Ok(Err(error)) if error.kind() != std::io::ErrorKind::BrokenPipe => fail(&error.to_string()),
-        Ok(_) => ExitCode::SUCCESS,
-        Err(error) => fail(&error),
+    let text = match text {
+        Ok(text) => text,
+        Err(error) => return fail(&error),
+    };
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => fail(&error.to_string()),
+        _ => ExitCode::SUCCESS,
     }
 }
 
 fn start_logging(format: LogFormat, filter: &str) -> Result<(), String> {
-    let filter: EnvFilter = filter.parse().map_err(|error| format!("--log {filter}: {error}"))?;
+    let mut filter: EnvFilter = filter.parse().map_err(|error| format!("--log {filter}: {error}"))?;
     // kube_client logs undecodable response bodies in full, and one error without the cluster's name for
     // each attempt while an API server is down. Signpost's own warnings name cluster and object, once for
     // each outage. hickory_server logs every request without a limit.
-    let mut filter = filter;
     for directive in ["kube_client=off", "kube_runtime=off", "hickory_server=error"] {
         filter = filter.add_directive(directive.parse().map_err(|error| format!("{directive}: {error}"))?);
     }
@@ -479,9 +539,15 @@ mod tests {
 
     #[test]
     fn the_options_are_consistent() {
-        Arguments::command().debug_assert();
-        let error = parse("signpost serve --config a.yaml --zone a.example --context a").unwrap_err();
-        assert!(error.contains("cannot be used with"), "{error}");
+        program().debug_assert();
+        for line in [
+            "signpost serve --config a.yaml --zone a.example --context a",
+            "signpost init --local --image a:1",
+            "signpost force-up a --undo --until 1h",
+        ] {
+            let error = parse(line).expect_err(line);
+            assert!(error.contains("cannot be used with"), "{error}");
+        }
     }
 
     #[test]

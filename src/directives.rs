@@ -52,7 +52,9 @@ pub enum DirectiveCommand {
         over: String,
     },
     ForceUp(DirectiveOptions),
-    Delete,
+    /// Deletion of a drain, or of the gradual undrain that has replaced it.
+    DeleteDrain,
+    DeleteForceUp,
 }
 
 /// Maximum length of an object's name. Kubernetes allows 253 octets, but the name of a temporary manifest file adds up to
@@ -133,6 +135,9 @@ fn execute(
             store.write(name, data)?;
         }
         None => {
+            // Operators may lack the right to read ConfigMaps. The running server knows the directive too.
+            let action = store.read_action(name).or_else(|| known_action(known.as_ref()?, name));
+            check_deletable(command, action.as_deref())?;
             if !store.remove(name)? {
                 return Err(format!("there is no directive to delete{}", known.map(other_targets).unwrap_or_default()));
             }
@@ -141,6 +146,25 @@ fn execute(
 
     let Some(timeout) = wait else { return Ok("not confirmed".to_owned()) };
     confirmation.wait(name, data.as_deref(), timeout)
+}
+
+/// Returns the action of the directive `name`, as the running server knows it.
+fn known_action(known: &ClusterDirectives, name: &str) -> Option<String> {
+    let directive = known.directives.iter().find(|directive| directive.name == name)?;
+    Some(directive.status.action.to_string())
+}
+
+/// Checks that `command` is the one that undoes a directive with this `action`. Both commands delete an invalid directive.
+fn check_deletable(command: &DirectiveCommand, action: Option<&str>) -> Result<(), String> {
+    match (command, action) {
+        (DirectiveCommand::DeleteDrain, Some("force-up")) => {
+            Err("its directive is a force-up, not a drain: use `signpost force-up --undo`".to_owned())
+        }
+        (DirectiveCommand::DeleteForceUp, Some("drain" | "undrain")) => {
+            Err("its directive is a drain, not a force-up: use `signpost undrain`".to_owned())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks that the directive `name` is a drain that has moved all traffic away. A gradual undrain starts without traffic, so
@@ -238,7 +262,7 @@ fn data(
         DirectiveCommand::Drain { options, over, .. } => ("drain", options, over.clone()),
         DirectiveCommand::Undrain { over } => ("undrain", &DirectiveOptions::default(), Some(over.clone())),
         DirectiveCommand::ForceUp(options) => ("force-up", options, None),
-        DirectiveCommand::Delete => return Ok(None),
+        DirectiveCommand::DeleteDrain | DirectiveCommand::DeleteForceUp => return Ok(None),
     };
     let from = options.from.as_deref().map_or(Ok(now), |text| parse_time("--from", text, now))?;
     let until = options.until.as_deref().map(|text| parse_time("--until", text, now)).transpose()?;
@@ -325,7 +349,7 @@ mod tests {
             text(&DirectiveCommand::ForceUp(options(Some("2026-02-01T00:00:00+01:00"), None))).unwrap(),
             r#"{"action":"force-up","from":"2026-01-31T23:00:00Z","service":"shop/cart"}"#
         );
-        assert_eq!(text(&DirectiveCommand::Delete).unwrap(), "null");
+        assert_eq!(text(&DirectiveCommand::DeleteDrain).unwrap(), "null");
         for (command, error) in [
             (drain(None, Some("2026-01-31T17:00:00Z"), None), "--until 2026-01-31T17:00:00Z: is in the past"),
             (drain(None, Some("tomorrow"), None), "--until tomorrow: is neither a time"),

@@ -25,7 +25,7 @@
 //! | [`daemon`] | starts, reloads and stops the server, and drives the state machine of the core |
 //! | [`federate`] | runs the federation control plane (`signpost federate`), separately from the server |
 //! | [`diagnose`] | checks the configuration, the clusters, the running server and the delegation |
-//! | [`setup`] | writes the configuration, installs it in the clusters (`signpost init`), and replaces DNSSEC keys |
+//! | [`setup`] | writes the configuration, installs it in the clusters (`signpost init`, `apply`, `remove`), and replaces DNSSEC keys |
 //! | [`directives`] | writes and deletes directives such as drains, and confirms their effect |
 //! | [`cli`] | parses the arguments of the commands, and prints their results |
 //!

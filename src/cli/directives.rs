@@ -8,7 +8,7 @@ use signpost_core::model::{Label, parse_duration};
 use signpost_core::settings::Config;
 
 use super::server::{PodArgs, read_hints};
-use super::{ConfigFile, Output, OutputFormat, to_json};
+use super::{ConfigFile, Output, OutputFormat, handle_signals, to_json};
 use crate::admin::client::Server;
 use crate::config::{ConfigOrigin, DEFAULT_FILE, PodHints, config_option, shell_word};
 use crate::directives::{self, ClusterAccess, DirectiveCommand};
@@ -44,16 +44,17 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 
 /// Writes or deletes a directive (operator's override, such as a drain). Returns the output for the user.
 pub fn run(target: DirectiveArgs, command: DirectiveCommand) -> Result<String, String> {
+    handle_signals(None)?;
     let (config, server) = find_server(&target)?;
     let server = server.or_suggest("--no-wait");
     let wait = (!target.no_wait).then_some(target.timeout);
     let (data, state) = directives::apply(&config, &server, &target.target, &command, &target.access, wait)?;
-    let verb = if matches!(command, DirectiveCommand::Undrain { .. }) { "drain" } else { "undrain" };
-    let undo = data.is_some().then(|| undo_command(verb, &target));
+
+    let undo = undo_command(&command, &target);
     if let OutputFormat::Json = target.output.format {
         return to_json(&serde_json::json!({"target": target.target, "directive": data, "state": state, "undo": undo}));
     }
-    let Some((data, undo)) = data.zip(undo) else {
+    let Some(data) = data else {
         return Ok(format!("{}: directive deleted ({state})\n", target.target));
     };
     let mut text = format!("{}: {} from {}", target.target, data["action"], start(&data).unwrap_or("now"));
@@ -62,37 +63,48 @@ pub fn run(target: DirectiveArgs, command: DirectiveCommand) -> Result<String, S
             text += &format!(" {key} {value}");
         }
     }
-    Ok(text + &format!(" ({state}); to undo: {undo}\n"))
+    let undo = undo.expect("each written directive can be undone");
+    Ok(format!("{text} ({state}); to undo: {undo}\n"))
 }
 
 /// Returns the configuration, and the server that confirms the directive.
 fn find_server(target: &DirectiveArgs) -> Result<(Config, Server), String> {
     let path = target.config.path();
     let loaded = path.clone().and_then(|path| crate::config::load(&path).map_err(|errors| errors.to_string()));
-    let ClusterAccess { kubeconfig, context, .. } = &target.access;
-    let pods =
-        PodArgs { context: context.clone(), kubeconfig: kubeconfig.clone(), namespace: target.namespace.clone() };
     let path = path.as_deref().ok();
-    // With a server outside of pods, --context and --kubeconfig only select the credentials for writing.
-    let is_local =
-        |config: &Config| !read_hints(path).is_for_pods && (target.no_wait || Server::of(config).is_listening());
-    if pods.selects_pods(path) && !loaded.as_ref().is_ok_and(is_local) {
-        match (find_pod(&pods, path, target.target.split('/').next()), &loaded) {
-            (Err(error), Ok(_)) if target.no_wait => eprintln!("warning: {error}"),
-            (Err(error), Ok(_)) => return Err(format!("{error}, start a server, or use --no-wait")),
-            (Err(error), Err(of_file)) => return Err(format!("{error}\n{of_file}")),
-            (Ok(found), _) => return Ok(found),
+    let pods = PodArgs {
+        context: target.access.context.clone(),
+        kubeconfig: target.access.kubeconfig.clone(),
+        namespace: target.namespace.clone(),
+    };
+    if pods.selects_pods(path) && !loaded.as_ref().is_ok_and(|config| has_local_server(target, config, path)) {
+        let cluster = target.target.split('/').next();
+        let pod_error = match find_pod(&pods, path, cluster) {
+            Ok(found) => return Ok(found),
+            Err(error) => error,
+        };
+        match &loaded {
+            Err(file_error) => return Err(format!("{pod_error}\n{file_error}")),
+            Ok(_) if target.no_wait => eprintln!("warning: {pod_error}"),
+            Ok(_) => return Err(format!("{pod_error}, start a server, or use --no-wait")),
         }
     }
-    let server = Server::of(loaded.as_ref()?);
-    Ok((loaded?, server))
+    let config = loaded?;
+    let server = Server::of(&config);
+    Ok((config, server))
+}
+
+/// Reports whether the command concerns a server outside of pods. --context and --kubeconfig then only select the
+/// credentials for writing.
+fn has_local_server(target: &DirectiveArgs, config: &Config, path: Option<&Path>) -> bool {
+    !read_hints(path).is_for_pods && (target.no_wait || Server::of(config).is_listening())
 }
 
 /// Returns a pod with its configuration. If `cluster` has none that works, a pod in another cluster does as well.
 fn find_pod(pods: &PodArgs, path: Option<&Path>, cluster: Option<&str>) -> Result<(Config, Server), String> {
     let mut search = pods.search(path, cluster);
     if let Some(given) = &pods.context {
-        search.contexts.extend(pods.guess_contexts(path, None).into_iter().filter(|other| other.name != *given));
+        search.contexts.extend(pods.guess_contexts(path, None).into_iter().filter(|guessed| guessed.name != *given));
     } else if let Some(path) = path {
         // Without the zones of the file, a guessed context could lead to another federation.
         PodHints::load(path).map_err(|_| "no pod was asked: select a cluster with --context")?;
@@ -103,11 +115,18 @@ fn find_pod(pods: &PodArgs, path: Option<&Path>, cluster: Option<&str>) -> Resul
     Ok((Config { path: path.unwrap_or(Path::new(DEFAULT_FILE)).to_owned(), ..config }, server))
 }
 
-/// Returns the command `verb`, which reverts the directive. It repeats all options that it needs, so that it can be pasted.
-fn undo_command(verb: &str, target: &DirectiveArgs) -> String {
+/// Returns the command that reverts `command`, or `None` after a deletion. It repeats all options that it needs, so that it
+/// can be pasted.
+fn undo_command(command: &DirectiveCommand, target: &DirectiveArgs) -> Option<String> {
+    let verb = match command {
+        DirectiveCommand::Drain { .. } => "undrain",
+        DirectiveCommand::Undrain { .. } => "drain",
+        DirectiveCommand::ForceUp(_) => "force-up --undo",
+        DirectiveCommand::DeleteDrain | DirectiveCommand::DeleteForceUp => return None,
+    };
     let no_wait = if target.no_wait { " --no-wait" } else { "" };
     let config = target.config.path().map(|path| config_option(&path)).unwrap_or_default();
     let namespace = target.namespace.as_ref().map(|name| format!(" --namespace {name}")).unwrap_or_default();
     let access = target.access.options() + &namespace;
-    format!("signpost {verb} {}{config}{access}{no_wait}", shell_word(&target.target))
+    Some(format!("signpost {verb} {}{config}{access}{no_wait}", shell_word(&target.target)))
 }

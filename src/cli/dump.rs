@@ -20,12 +20,17 @@ pub fn run(server: &ServerArgs, dump: &DumpRequest, offline: bool) -> Result<Str
 
 /// Converts the result of [`run`], which has one record or comment per line, into a list of records and one of comments.
 pub fn to_json(zone_file: &str) -> Value {
-    let record = |line: &str| {
-        let [name, ttl, _class, rtype, data] = line.splitn(5, ' ').collect::<Vec<_>>()[..] else { return None };
-        Some(json!({"name": name, "ttl": ttl.parse::<u32>().ok()?, "type": rtype, "data": data}))
-    };
-    let records: Vec<Value> = zone_file.lines().filter(|line| !line.starts_with(';')).filter_map(record).collect();
-    json!({"records": records, "comments": zone_file.lines().filter_map(|line| line.strip_prefix("; ")).collect::<Vec<_>>()})
+    let records: Vec<Value> =
+        zone_file.lines().filter(|line| !line.starts_with(';')).filter_map(record_to_json).collect();
+    let comments: Vec<&str> = zone_file.lines().filter_map(|line| line.strip_prefix("; ")).collect();
+    json!({"records": records, "comments": comments})
+}
+
+fn record_to_json(line: &str) -> Option<Value> {
+    let fields: Vec<&str> = line.splitn(5, ' ').collect();
+    let [name, ttl, _class, rtype, data] = fields[..] else { return None };
+    let ttl: u32 = ttl.parse().ok()?;
+    Some(json!({"name": name, "ttl": ttl, "type": rtype, "data": data}))
 }
 
 fn dump_files(path: &Path, request: &DumpRequest) -> Result<String, String> {

@@ -34,10 +34,12 @@ pub fn run(arguments: ExplainArgs) -> Result<String, String> {
     let ClientArgs { client, cluster, subnet } = client;
     let without = (!without.is_empty()).then(|| without.join(","));
     let query = ExplainRequest { name, rtype, client, cluster, subnet, without };
-    output.text(&match offline {
-        true => explain_files(&server.local.config.path()?, query)?,
-        false => server.server(query.cluster.as_deref())?.or_suggest("--offline").json("/explain", query)?,
-    })
+    let explanation = if offline {
+        explain_files(&server.local.config.path()?, query)?
+    } else {
+        server.server(query.cluster.as_deref())?.or_suggest("--offline").json("/explain", query)?
+    };
+    output.text(&explanation)
 }
 
 fn explain_files(path: &Path, request: ExplainRequest) -> Result<Explanation, String> {

@@ -14,8 +14,11 @@ pub fn plan(path: &Path, output: OutputFormat) -> Result<String, String> {
     let plan = federate::plan(path).map_err(|error| error.to_string())?;
     match output {
         OutputFormat::Table => {
-            let unreadable = plan.unreadable.iter().map(|member| format!("{}: {}\n", member.cluster, member.error));
-            Ok(ChangeTable(&plan.changes).to_string() + &unreadable.collect::<String>())
+            let mut text = ChangeTable(&plan.changes).to_string();
+            for member in &plan.unreadable {
+                text += &format!("{}: {}\n", member.cluster, member.error);
+            }
+            Ok(text)
         }
         OutputFormat::Json => to_json(&plan),
     }
@@ -29,10 +32,9 @@ impl fmt::Display for ChangeTable<'_> {
             return writeln!(f, "no changes");
         }
         let mut rows = vec![["CLUSTER", "ACTION", "OBJECT", "DETAIL"].map(str::to_owned)];
-        rows.extend(self.0.iter().map(|change| {
-            let PlannedChange { cluster, object, action, detail } = change;
-            [cluster.clone(), action.clone(), object.clone(), detail.clone()]
-        }));
+        for PlannedChange { cluster, object, action, detail } in self.0 {
+            rows.push([cluster.clone(), action.clone(), object.clone(), detail.clone()]);
+        }
         columns(f, "", &rows)
     }
 }

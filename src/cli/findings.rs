@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::server::PodArgs;
-use super::{ConfigFile, EXIT_FAILURE, Output, OutputFormat, print_result, to_json};
+use super::{ConfigFile, EXIT_FAILURE, Output, OutputFormat, handle_signals, print_result, to_json};
 use crate::admin::pods::InstancePod;
 use crate::diagnose::{self, Finding, FindingLevel};
 
@@ -30,6 +30,7 @@ pub struct DiagnoseArgs {
 
 pub fn run(arguments: &DiagnoseArgs) -> Result<ExitCode, String> {
     let DiagnoseArgs { config, pods, local, stub, output } = arguments;
+    handle_signals(None)?;
     let path = config.path();
     let mut printer = FindingPrinter { output: output.format, findings: Vec::new() };
     if *local || !pods.selects_pods(path.as_deref().ok()) {
@@ -80,15 +81,22 @@ impl FindingPrinter {
         self.findings.push((subject.to_owned(), finding.clone()));
     }
 
+    fn count(&self, level: FindingLevel) -> usize {
+        self.findings.iter().filter(|(_, finding)| finding.level == level).count()
+    }
+
     /// Prints the numbers of findings, and in JSON also the findings themselves.
     fn finish(self) -> ExitCode {
-        let count = |level| self.findings.iter().filter(|(_, finding)| finding.level == level).count();
-        let [passed, warned, failed] = [FindingLevel::Passed, FindingLevel::Warned, FindingLevel::Failed].map(count);
-        let entry = |(subject, finding): &(_, Finding)| json!({"level": finding.level, "subject": subject, "text": finding.text});
-        let findings: Vec<_> = self.findings.iter().map(entry).collect();
+        let passed = self.count(FindingLevel::Passed);
+        let warned = self.count(FindingLevel::Warned);
+        let failed = self.count(FindingLevel::Failed);
         let code = print_result(match self.output {
             OutputFormat::Table => Ok(format!("{passed} passed, {warned} warned, {failed} failed\n")),
             OutputFormat::Json => {
+                let mut findings = Vec::new();
+                for (subject, finding) in &self.findings {
+                    findings.push(json!({"level": finding.level, "subject": subject, "text": finding.text}));
+                }
                 to_json(&json!({"passed": passed, "warned": warned, "failed": failed, "findings": findings}))
             }
         });

@@ -137,6 +137,12 @@ struct KeyReport {
     role: &'static str,
 }
 
+impl KeyReport {
+    fn new(key: &SigningKey, role: &'static str) -> KeyReport {
+        KeyReport { tag: key.tag, algorithm: key.algorithm as u8, role }
+    }
+}
+
 impl Display for KeysReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for ZoneKeysReport { zone, file, keys, ds, next_step, .. } in &self.zones {
@@ -145,7 +151,9 @@ impl Display for KeysReport {
                 writeln!(f, "  {role} key: {tag}, algorithm {algorithm}")?;
             }
             writeln!(f, "  for the parent zone: {ds}")?;
-            next_step.iter().try_for_each(|step| writeln!(f, "{step}"))?;
+            if let Some(step) = next_step {
+                writeln!(f, "{step}")?;
+            }
         }
         Ok(())
     }
@@ -182,7 +190,8 @@ pub fn run(arguments: &KeysArgs) -> Result<String, String> {
             vec![report(directory, zone, Some(step))?]
         }
         Some(KeysCommand::Rollover { zone, algorithm, resolver, force }) => {
-            rollover::advance(directory, zone, algorithm.map(Algorithm::from), *resolver, *force)?;
+            rollover::advance(directory, zone, algorithm.map(Algorithm::from), *resolver, *force)
+                .map_err(|error| error.to_string())?;
             let last =
                 "Stage 3 of 3: the old key is removed. Give all instances this file, and the rollover is complete.";
             vec![report(directory, zone, Some(last.to_owned()))?]
@@ -205,12 +214,14 @@ fn import(
     let keys = KeyFile::create_with(directory, zone, key, ttl)?;
     let mut step =
         format!("Give all instances this file, and `dnssec: {{keys: {}}}` in the zone. ", directory.display());
-    step += match published.ds.is_empty() {
-        true => "No DS record was found: check that the parent or the trust anchor has the one above.",
-        false => "The parent already has the DS record.",
+    step += if published.ds.is_empty() {
+        "No DS record was found: check that the parent or the trust anchor has the one above."
+    } else {
+        "The parent already has the DS record."
     };
-    let others = published.dnskeys.iter().filter(|dnskey| dnskey.len() > 4 && **dnskey != keys.active.dnskey);
-    let records = Vec::from_iter(others.map(|dnskey| transfer::dnskey_record(zone, dnskey)));
+    // The first four octets of a DNSKEY record are its flags, protocol and algorithm. A shorter record has no key.
+    let other_keys = published.dnskeys.iter().filter(|dnskey| dnskey.len() > 4 && **dnskey != keys.active.dnskey);
+    let records = Vec::from_iter(other_keys.map(|dnskey| transfer::dnskey_record(zone, dnskey)));
     if !records.is_empty() {
         step += "\nUntil the move is complete, the zone file needs the other keys of the old server:\n";
         step += &records.join("\n");
@@ -218,40 +229,49 @@ fn import(
     report(directory, zone, Some(step))
 }
 
+/// Returns the zones that have a key file in `directory`. Fails if there is none.
 fn list_zones(directory: &Path) -> Result<Vec<Name>, String> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     let mut names = Vec::from_iter(names.filter(|name| !name.starts_with('.')));
     names.sort();
     let zones = Vec::from_iter(names.iter().filter_map(|name| Name::parse(name.strip_suffix(".json")?).ok()));
-    let advice = "name another one with --directory, or run `signpost keys generate`";
     if zones.is_empty() {
-        Err(format!("the directory {} has no keys: {advice}", directory.display()))
-    } else {
-        Ok(zones)
+        let advice = "name another one with --directory, or run `signpost keys generate`";
+        return Err(format!("the directory {} has no keys: {advice}", directory.display()));
     }
+    Ok(zones)
 }
 
 /// Describes the file of a zone. `step` is the advice if no rollover is in progress.
 fn report(directory: &Path, zone: &Name, step: Option<String>) -> Result<ZoneKeysReport, String> {
     let (file, keys) = KeyFile::read(directory, zone)?;
-    let command = format!("signpost keys rollover --zone {zone} --directory {}", shell_word(directory.display()));
-    let (role, stage, task) = match file.next {
-        Some(_) => ("next", "1 of 3: the new key is published", "Give all instances this file"),
-        None => ("previous", "2 of 3: the new key signs", "Give all instances this file, replace the DS record"),
-    };
-    let task = match file.wait_until {
-        None => task.to_owned(),
-        Some(end) if file.next.is_some() => format!("Wait until {end}"),
-        Some(end) => format!("Wait until {end}, or longer if the zone has TTLs above {} s", file.ttl),
-    };
-    let describe = |(key, role): (&SigningKey, _)| KeyReport { tag: key.tag, algorithm: key.algorithm as u8, role };
+    let mut key_reports = vec![KeyReport::new(&keys.active, "signing")];
+    let mut next_step = step;
+    if let Some(second_key) = &keys.other {
+        key_reports.push(KeyReport::new(second_key, if file.next.is_some() { "next" } else { "previous" }));
+        next_step = Some(rollover_advice(directory, zone, &file));
+    }
     Ok(ZoneKeysReport {
         zone: zone.to_string(),
         file: KeyFile::path(directory, zone),
-        keys: keys.all().zip(["signing", role]).map(describe).collect(),
+        keys: key_reports,
         ds: keys.active.ds_record(zone),
         wait_until: file.wait_until,
-        next_step: keys.other.as_ref().map(|_| format!("Stage {stage}. {task}, and then run:\n  {command}")).or(step),
+        next_step,
     })
+}
+
+/// Returns the stage of the rollover that is in progress in `file`, and the user's next task.
+fn rollover_advice(directory: &Path, zone: &Name, file: &KeyFile) -> String {
+    let is_first_stage = file.next.is_some();
+    let stage = if is_first_stage { "1 of 3: the new key is published" } else { "2 of 3: the new key signs" };
+    let task = match file.wait_until {
+        None if is_first_stage => "Give all instances this file".to_owned(),
+        None => "Give all instances this file, replace the DS record".to_owned(),
+        Some(end) if is_first_stage => format!("Wait until {end}"),
+        Some(end) => format!("Wait until {end}, or longer if the zone has TTLs above {} s", file.ttl),
+    };
+    let command = format!("signpost keys rollover --zone {zone} --directory {}", shell_word(directory.display()));
+    format!("Stage {stage}. {task}, and then run:\n  {command}")
 }

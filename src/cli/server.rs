@@ -64,15 +64,20 @@ impl ServerArgs {
 impl AdminArgs {
     pub fn server(&self) -> Result<Server, String> {
         let path = self.config.path().ok();
-        self.admin
-            .map_or_else(|| local_server(path.as_deref()), |address| Ok(Server::at(Some(address), path.as_deref())))
+        match self.admin {
+            Some(address) => Ok(Server::at(Some(address), path.as_deref())),
+            None => local_server(path.as_deref()),
+        }
     }
 }
 
 /// Returns the server at the admin address of the configuration file at `path`.
 fn local_server(path: Option<&Path>) -> Result<Server, String> {
-    let default = Some((Ipv4Addr::LOCALHOST, DEFAULT_ADMIN_PORT).into());
-    Ok(Server::at(path.map_or(Ok(default), admin_address).map_err(|errors| errors.to_string())?, path))
+    let address = match path {
+        Some(path) => admin_address(path).map_err(|errors| errors.to_string())?,
+        None => Some((Ipv4Addr::LOCALHOST, DEFAULT_ADMIN_PORT).into()),
+    };
+    Ok(Server::at(address, path))
 }
 
 impl PodArgs {
@@ -82,46 +87,60 @@ impl PodArgs {
 
     /// Reports whether a command with the configuration file at `path` asks a pod.
     pub fn selects_pods(&self, path: Option<&Path>) -> bool {
-        let has_no_server = || match path {
+        if self.is_given() {
+            return true;
+        }
+        let has_no_local_server = match path {
             Some(_) => read_hints(path).is_for_pods,
             None => !local_server(None).is_ok_and(|server| server.is_listening()),
         };
         // A command inside a pod has no context.
-        self.is_given() || has_no_server() && !self.guess_contexts(path, None).is_empty()
+        has_no_local_server && !self.guess_contexts(path, None).is_empty()
     }
 
     /// Returns the places where the pods may be. The context of the cluster `preferred` comes first.
     pub fn search(&self, path: Option<&Path>, preferred: Option<&str>) -> PodSearch {
-        let named = |name| vec![UserContext { file: self.kubeconfig.clone(), name, zones: Vec::new() }];
         let namespace = self.namespace.clone().or_else(|| read_hints(path).namespace);
-        PodSearch {
-            contexts: self.context.clone().map_or_else(|| self.guess_contexts(path, preferred), named),
-            namespace: namespace.unwrap_or_else(|| Label::parse("signpost").expect("a valid label")),
-        }
+        let contexts = match &self.context {
+            Some(name) => vec![UserContext { file: self.kubeconfig.clone(), name: name.clone(), zones: Vec::new() }],
+            None => self.guess_contexts(path, preferred),
+        };
+        PodSearch { contexts, namespace: namespace.unwrap_or_else(|| Label::parse("signpost").expect("a valid label")) }
     }
 
     /// Returns the contexts of `preferred` and of the file's clusters, and then the current one, as far as they exist.
     pub fn guess_contexts(&self, path: Option<&Path>, preferred: Option<&str>) -> Vec<UserContext> {
         let PodHints { clusters, zones, .. } = read_hints(path);
-        let named = |context| ClusterSource::Kubeconfig { file: self.kubeconfig.clone(), context };
-        let existing = |source: ClusterSource| {
-            let name = KubeContext::read(&source)?.name;
-            let ClusterSource::Kubeconfig { file, .. } = source else { return None };
-            Some(UserContext { file, name, zones: zones.clone() })
-        };
-        let of_cluster = |name: Label| {
-            let of_init = path.filter(|_| self.kubeconfig.is_none()).and_then(|path| own_credentials(path, &name));
-            of_init.and_then(existing).or_else(|| existing(named(Some(name.to_string()))))
-        };
-        let clusters = preferred.and_then(|name| Label::parse(name).ok()).into_iter().chain(clusters);
+        let preferred = preferred.and_then(|name| Label::parse(name).ok());
+        let of_clusters = preferred.into_iter().chain(clusters).filter_map(|name| self.find_context_of(&name, path));
+        let current = find_context(ClusterSource::Kubeconfig { file: self.kubeconfig.clone(), context: None });
+
         let mut contexts: Vec<UserContext> = Vec::new();
-        for context in clusters.filter_map(of_cluster).chain(existing(named(None))) {
-            if !contexts.iter().any(|known| (&known.file, &known.name) == (&context.file, &context.name)) {
-                contexts.push(context);
+        for context in of_clusters.chain(current) {
+            if !contexts.iter().any(|known| known.file == context.file && known.name == context.name) {
+                contexts.push(UserContext { zones: zones.clone(), ..context });
             }
         }
         contexts
     }
+
+    /// Returns the context with which `signpost init` has set up `cluster`, or else the one with the cluster's name.
+    fn find_context_of(&self, cluster: &Label, config: Option<&Path>) -> Option<UserContext> {
+        if self.kubeconfig.is_none()
+            && let Some(config) = config
+            && let Some(context) = own_credentials(config, cluster).and_then(find_context)
+        {
+            return Some(context);
+        }
+        find_context(ClusterSource::Kubeconfig { file: self.kubeconfig.clone(), context: Some(cluster.to_string()) })
+    }
+}
+
+/// Returns the context that `source` selects, if its kubeconfig has it. The result has no zones.
+fn find_context(source: ClusterSource) -> Option<UserContext> {
+    let name = KubeContext::read(&source)?.name;
+    let ClusterSource::Kubeconfig { file, .. } = source else { return None };
+    Some(UserContext { file, name, zones: Vec::new() })
 }
 
 /// Returns the hints in the file at `path`. An invalid file has none: it must not keep `--context` from working.

@@ -13,13 +13,14 @@ use signpost_kube::kill_plugins;
 /// Ctrl-C in a terminal does not reach it. `advice` is then printed as an error, if there is any.
 pub fn kill_plugins_on_signals(advice: Option<&'static str>) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
-    let [mut interrupt, mut terminate, mut hangup] = {
-        let _context = runtime.enter();
-        let [interrupt, terminate, hangup] = kinds.map(signal);
-        [interrupt?, terminate?, hangup?]
-    };
-    let run = move || {
+    let runtime_context = runtime.enter();
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    drop(runtime_context);
+
+    // The thread runs until the end of the program.
+    thread::Builder::new().name("signals".to_owned()).spawn(move || {
         let kind = runtime.block_on(async {
             tokio::select! {
                 _ = interrupt.recv() => SignalKind::interrupt(),
@@ -28,11 +29,11 @@ pub fn kill_plugins_on_signals(advice: Option<&'static str>) -> io::Result<()> {
             }
         });
         kill_plugins();
-        advice.into_iter().for_each(|advice| eprintln!("\nsignpost: {advice}"));
+        if let Some(advice) = advice {
+            eprintln!("\nsignpost: {advice}");
+        }
         // Shells report a program that a signal has ended in the same way.
         std::process::exit(128 + kind.as_raw_value())
-    };
-    // The thread runs until the end of the program.
-    thread::Builder::new().name("signals".to_owned()).spawn(run)?;
+    })?;
     Ok(())
 }

@@ -109,7 +109,7 @@ fn has_context(source: &ClusterSource) -> bool {
     KubeContext::read(source).is_some()
 }
 
-/// Reports whether the API server denies directives to the credentials in the configuration, as after `signpost init`.
+/// Reports whether the API server denies directives to the credentials in the configuration, as after `signpost init --local`.
 async fn is_read_only(cluster: &ClusterConfig) -> bool {
     let Ok(namespace) = store::namespace(cluster) else { return false };
     let Ok(api) = open(cluster.name.as_str(), &cluster.source, Timing::default()).await else { return false };

@@ -73,6 +73,20 @@ impl DirectiveStore {
         }
     }
 
+    /// Returns the action of a directive, such as `drain`. Returns `None` if there is no directive, or if it cannot be read.
+    pub fn read_action(&self, name: &str) -> Option<String> {
+        let config_map: Value = match self {
+            DirectiveStore::Manifests(directory) => {
+                serde_json::from_slice(&fs::read(file(directory, name)).ok()?).ok()?
+            }
+            DirectiveStore::ApiServer { runtime, api, namespace } => {
+                let found = runtime.block_on(api.find(config_maps(namespace), name)).ok()??;
+                serde_json::from_slice(found.bytes()).ok()?
+            }
+        };
+        config_map["data"]["action"].as_str().map(str::to_owned)
+    }
+
     /// Deletes a directive. Returns whether there was one.
     pub fn remove(&self, name: &str) -> Result<bool, String> {
         match self {

@@ -1,10 +1,18 @@
 //! API server that the user's own credentials reach.
 
-use serde_json::{Value, json};
-use signpost_kube::{AccessError, ApiClient, ApiError, Collection, ErrorReason, Timing};
+use std::time::{Duration, Instant};
 
-use super::{Account, ContextChoice};
+use signpost_core::model::Label;
+use signpost_kube::{ApiClient, ApiError, Timing};
+
+use super::accounts::NAMESPACE;
+use super::error::{ClusterProblem, Error};
+use super::object::KubeObject;
+use super::options::ContextChoice;
 use crate::source::access;
+
+/// Time limit for a controller of Kubernetes to issue a token or to delete a namespace.
+pub(super) const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Cluster whose API server has answered.
 pub struct Cluster {
@@ -12,72 +20,75 @@ pub struct Cluster {
     pub(super) api: ApiClient,
     /// UID of the namespace kube-system, which identifies the cluster.
     pub(super) uid: String,
-    /// Account that `signpost init` creates or removes.
-    pub(super) account: Account,
 }
 
 impl Cluster {
     /// Connects with a context of the user, and identifies the cluster.
-    pub async fn connect(choice: ContextChoice) -> Result<Cluster, String> {
-        let api = access::client(choice.name.as_str(), &choice.source(), Timing::default()).await;
-        let api = api.map_err(|error| match error {
-            AccessError::NoContext { .. } => {
-                format!("{error}: correct --context, or name another file with --kubeconfig")
-            }
-            _ => error.to_string(),
-        })?;
+    pub async fn connect(choice: ContextChoice) -> Result<Cluster, Error> {
+        let client = access::client(choice.name.as_str(), &choice.source(), Timing::default()).await;
+        let api = client.map_err(|error| Error::Kubeconfig(Box::new(error)))?;
         api.fetch_first_credential().await;
-        let mut cluster = Cluster { choice, api, uid: String::new(), account: Account::Signpost };
+        let mut cluster = Cluster { choice, api, uid: String::new() };
         cluster.uid = cluster.read_uid().await?;
         Ok(cluster)
     }
 
-    async fn read_uid(&self) -> Result<String, String> {
-        self.api.cluster_uid().await.map_err(|error| self.failure("read the namespace kube-system", &error))
+    pub(super) fn name(&self) -> &Label {
+        &self.choice.name
+    }
+
+    async fn read_uid(&self) -> Result<String, Error> {
+        self.api.cluster_uid().await.map_err(|error| self.request_error("read the namespace kube-system", error))
     }
 
     /// Checks that the context still leads to the same cluster. The kubeconfig may change while the user reads the plan.
-    pub(super) async fn confirm_identity(&self) -> Result<(), String> {
-        let is_same = self.read_uid().await? == self.uid;
-        is_same.then_some(()).ok_or_else(|| self.error("it now leads to another cluster"))
+    pub(super) async fn confirm_identity(&self) -> Result<(), Error> {
+        if self.read_uid().await? != self.uid {
+            return Err(self.error(ClusterProblem::ChangedIdentity));
+        }
+        Ok(())
     }
 
-    /// Returns an object, or `None` if it does not exist.
-    pub(super) async fn get(
-        &self,
-        version: &str,
-        kind: &str,
-        namespace: &str,
-        name: &str,
-    ) -> Result<Option<Value>, String> {
-        let resource = kind.to_ascii_lowercase() + "s";
-        let found = self.api.get(Collection::new(version, kind, &resource).in_namespace(namespace), name).await;
-        found.map_err(|error| self.failure(&format!("read the {kind} {namespace}/{name}"), &error))
+    /// Returns an object in Signpost's namespace, or `None` if it does not exist.
+    pub(super) async fn get(&self, api_version: &str, kind: &str, name: &str) -> Result<Option<KubeObject>, Error> {
+        KubeObject::named(api_version, kind, NAMESPACE, name).find_in(self).await
     }
 
-    /// Applies a JSON merge patch to an object that [`get`](Self::get) has returned. Fails if it has changed since.
-    pub(super) async fn patch(&self, object: &Value, mut merge: Value) -> Result<(), String> {
-        let [version, kind, namespace, name] = ["/apiVersion", "/kind", "/metadata/namespace", "/metadata/name"]
-            .map(|field| object.pointer(field).and_then(Value::as_str).unwrap_or_default());
-        merge["metadata"]["resourceVersion"] = json!(object["metadata"]["resourceVersion"]);
-        let resource = kind.to_ascii_lowercase() + "s";
-        let patched =
-            self.api.patch(Collection::new(version, kind, &resource).in_namespace(namespace), name, &merge).await;
-        patched.map_err(|error| self.failure(&format!("change the {kind} {namespace}/{name}"), &error))
+    /// Returns the name of the Helm release of Signpost's chart, if the cluster has one.
+    pub(super) async fn find_release(&self) -> Result<Option<String>, Error> {
+        // The chart creates one of these objects, depending on its mode and on `servicesOnly`.
+        let signs = [
+            ("apps/v1", "Deployment", "signpost"),
+            ("apps/v1", "Deployment", "signpost-publish"),
+            ("v1", "Service", "signpost"),
+        ];
+        for (api_version, kind, name) in signs {
+            if let Some(object) = self.get(api_version, kind, name).await? {
+                return Ok(Some(object.label("app.kubernetes.io/instance").unwrap_or(name).to_owned()));
+            }
+        }
+        Ok(None)
     }
 
-    /// Returns an error message that starts with the context.
-    pub(super) fn error(&self, text: impl std::fmt::Display) -> String {
-        format!("context {}: {text}", self.choice.context)
+    /// Returns an error that names this cluster's context.
+    pub(super) fn error(&self, problem: ClusterProblem) -> Error {
+        Error::Cluster { context: self.choice.context.clone(), problem: Box::new(problem) }
     }
 
-    /// Describes why `action`, such as "list Services", has failed, and what to do next.
-    pub(super) fn failure(&self, action: &str, error: &ApiError) -> String {
-        let remedy = match error.reason() {
-            ErrorReason::Forbidden => "use the context of a cluster administrator".to_owned(),
-            ErrorReason::Unauthorized | ErrorReason::Credentials => "log in to the cluster again".to_owned(),
-            _ => format!("check the connection with `kubectl {} get --raw /readyz`", self.choice.options("--context")),
-        };
-        self.error(format_args!("cannot {action} ({error}): {remedy}"))
+    /// Returns the error for a failed request. `action` is a phrase such as "list the nodes".
+    pub(super) fn request_error(&self, action: impl Into<String>, cause: ApiError) -> Error {
+        self.error(ClusterProblem::Request { action: action.into(), cause, kubectl: self.choice.kubectl() })
+    }
+}
+
+/// Repeats `attempt` until it succeeds. Returns its last error after `timeout`.
+pub(super) async fn retry<T>(timeout: Duration, attempt: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
+    let start = Instant::now();
+    loop {
+        let result = attempt().await;
+        if result.is_ok() || start.elapsed() >= timeout {
+            return result;
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }

@@ -1,38 +1,48 @@
 //! Paths of one setup, and changes of its files.
 
-use std::fmt;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use signpost_core::model::Label;
-use signpost_core::settings::ClusterSource;
 
-use super::ContextChoice;
-use super::record::{CREDENTIALS, Record, RecordedCluster, STATE};
+use super::error::FileError;
+use super::options::ContextChoice;
 use crate::files::atomic::FileReplacement;
+
+/// Directory of the secrets and of the user's contexts, beside the configuration file.
+pub(super) const CREDENTIALS: &str = "signpost-credentials";
+/// Directory of the snapshots and of the chart, beside the configuration file.
+pub(super) const STATE: &str = "signpost-state";
 
 /// Files and directories of one setup. All are in the directory of its configuration file.
 pub(super) struct Paths {
     pub config: PathBuf,
     pub credentials: PathBuf,
-    /// DNSSEC keys. They are below `credentials`, which git ignores.
+    /// Directory of the DNSSEC keys. It is below `credentials`, which git ignores.
     pub keys: PathBuf,
     pub state: PathBuf,
 }
 
 impl Paths {
     pub fn beside(config: &Path) -> Paths {
-        let [credentials, state] = [CREDENTIALS, STATE].map(|name| config.with_file_name(name));
-        Paths { config: config.to_owned(), keys: credentials.join("keys"), credentials, state }
+        let credentials = config.with_file_name(CREDENTIALS);
+        let keys = credentials.join("keys");
+        Paths { config: config.to_owned(), credentials, keys, state: config.with_file_name(STATE) }
     }
 
+    /// Returns the file in which `signpost init --local` records its decisions.
     pub fn record(&self) -> PathBuf {
         self.credentials.join("init.json")
     }
 
-    pub fn kubeconfig(&self, cluster: &RecordedCluster) -> PathBuf {
-        self.credentials.join(cluster.kubeconfig())
+    pub fn has_local_setup(&self) -> bool {
+        self.record().exists()
+    }
+
+    /// Returns the kubeconfig that `signpost init --local` writes for a cluster.
+    pub fn kubeconfig(&self, cluster: &Label) -> PathBuf {
+        self.credentials.join(format!("{cluster}.kubeconfig"))
     }
 
     /// Returns the file with the user's contexts for the clusters that run the chart.
@@ -40,100 +50,99 @@ impl Paths {
         self.credentials.join(self.config.file_name().unwrap_or_default()).with_added_extension("contexts")
     }
 
-    pub fn read_contexts(&self) -> Result<Vec<ContextChoice>, String> {
-        let damaged = |error| format!("{} is damaged ({error}): delete it", self.contexts().display());
-        read(&self.contexts())?.map_or(Ok(Vec::new()), |text| serde_json::from_str(&text).map_err(damaged))
-    }
-
-    /// Returns the record of an earlier run, if there was one. A record of another configuration file is an error.
-    pub fn read_record(&self) -> Result<Option<Record>, String> {
-        let path = self.record();
-        let Some(text) = read(&path)? else { return Ok(None) };
-        let damaged = |error| format!("{} is damaged ({error}): restore it, or use another directory", path.display());
-        let record: Record = serde_json::from_str(&text).map_err(damaged)?;
-        if self.config.file_name() == Some(record.config.as_os_str()) {
-            return Ok(Some(record));
-        }
-        Err(format!(
-            "this directory is set up for {}: name that file with --config, or use another directory",
-            record.config.display()
-        ))
+    pub fn read_contexts(&self) -> Result<Vec<ContextChoice>, FileError> {
+        let path = self.contexts();
+        let Some(text) = read(&path)? else { return Ok(Vec::new()) };
+        serde_json::from_str(&text).map_err(|cause| FileError::DamagedContexts { path, cause })
     }
 }
 
-/// Returns the user's own kubeconfig and context with which `signpost init` has set up a cluster of the file `config`.
-pub fn own_credentials(config: &Path, cluster: &Label) -> Option<ClusterSource> {
-    let paths = Paths::beside(config);
-    let known = paths.read_record().ok()?.into_iter().flat_map(|record| record.clusters).map(|known| known.choice);
-    known.chain(paths.read_contexts().ok()?).find(|choice| choice.name == *cluster).map(|choice| choice.source())
-}
-
-/// Reports whether `signpost init --local` has set up the directory of the file `config`.
-pub fn is_local(config: &Path) -> bool {
-    Paths::beside(config).record().exists()
-}
-
-/// Creation, replacement or deletion of a file.
-pub(super) struct FileChange {
-    path: PathBuf,
-    /// Content at the time of planning; `None` if the file did not exist, or is deleted whatever it contains.
-    old: Option<String>,
-    /// New content; `None` deletes the file.
-    new: Option<String>,
+/// Planned creation, replacement or deletion of a file.
+pub(super) enum FileChange {
+    /// Change from the content `old` to `new`, where `None` stands for a missing file. It fails if somebody else has changed
+    /// the file since the planning.
+    Edit { path: PathBuf, old: Option<String>, new: Option<String> },
+    /// Deletion of a file that only Signpost writes, whatever it contains.
+    Discard(PathBuf),
 }
 
 impl FileChange {
-    /// Returns the change that gives the file the content `new`, unless it has this content already.
-    pub fn new(path: PathBuf, new: Option<String>) -> Result<Option<FileChange>, String> {
-        let old = read(&path)?;
-        Ok((old != new).then_some(FileChange { path, old, new }))
+    /// Plans the change from the present content of a file to `new`.
+    pub fn to_content(path: PathBuf, new: Option<String>) -> Result<FileChange, FileError> {
+        Ok(FileChange::Edit { old: read(&path)?, path, new })
     }
 
-    /// Returns the deletion of a file that only Signpost writes, if it exists.
-    pub fn deletion(path: PathBuf) -> Option<FileChange> {
-        path.exists().then_some(FileChange { path, old: None, new: None })
+    /// Returns the line for the plan, or `None` if the file stays as it is.
+    pub fn describe(&self) -> Option<String> {
+        let (verb, path) = match self {
+            FileChange::Edit { old, new, .. } if old == new => return None,
+            FileChange::Edit { path, old: None, .. } => ("Write", path),
+            FileChange::Edit { path, new: Some(_), .. } => ("Update", path),
+            FileChange::Edit { path, new: None, .. } | FileChange::Discard(path) => ("Delete", path),
+        };
+        Some(format!("{verb} {}.", path.display()))
     }
 
-    /// Changes the file, unless somebody else has changed it since the planning.
-    pub fn apply(&self) -> Result<(), String> {
-        let FileChange { path, old, new } = self;
-        if (old.is_some() || new.is_some()) && read(path)? != *old {
-            return Err(format!("{} has changed since the plan was shown", path.display()));
-        }
-        let write = |text: &String| {
-            let target = fs::canonicalize(path).unwrap_or_else(|_| path.clone());
-            let mut file = FileReplacement::begin(&target, 0o666)?;
-            if let Ok(metadata) = fs::metadata(path) {
-                fs::set_permissions(file.draft(), metadata.permissions())?;
+    pub fn carry_out(&self) -> Result<(), FileError> {
+        match self {
+            FileChange::Discard(path) => delete(path),
+            FileChange::Edit { path, old, new } => {
+                if read(path)? != *old {
+                    return Err(FileError::Changed { path: path.clone() });
+                }
+                if new == old {
+                    return Ok(());
+                }
+                match new {
+                    Some(text) => replace(path, text).map_err(|cause| FileError::Write { path: path.clone(), cause }),
+                    None => delete(path),
+                }
             }
-            file.write_all(text.as_bytes()).and_then(|()| file.finish())
-        };
-        let result = new.as_ref().map_or_else(|| fs::remove_file(path), write);
-        result.map_err(|error| format!("{}: cannot be changed: {error}", path.display()))
-    }
-}
-
-impl fmt::Display for FileChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = match (&self.old, &self.new) {
-            (_, None) => "delete",
-            (Some(_), Some(_)) => "update",
-            (None, Some(_)) => "write",
-        };
-        write!(f, "{verb} {}", self.path.display())
+        }
     }
 }
 
 /// Returns the content of a file, or `None` if it does not exist.
-pub(super) fn read(path: &Path) -> Result<Option<String>, String> {
+pub(super) fn read(path: &Path) -> Result<Option<String>, FileError> {
     match fs::read_to_string(path) {
+        Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some).map_err(|error| format!("{}: cannot be read: {error}", path.display())),
+        Err(cause) => Err(FileError::Read { path: path.to_owned(), cause }),
+    }
+}
+
+/// Writes a file atomically. An existing file keeps its permissions, and a symbolic link to it stays a link.
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let mut replacement = FileReplacement::begin(&target, 0o666)?;
+    if let Ok(metadata) = fs::metadata(path) {
+        fs::set_permissions(replacement.draft(), metadata.permissions())?;
+    }
+    replacement.write_all(text.as_bytes())?;
+    replacement.finish()
+}
+
+/// Deletes a file if it exists.
+fn delete(path: &Path) -> Result<(), FileError> {
+    match fs::remove_file(path) {
+        Err(cause) if cause.kind() != io::ErrorKind::NotFound => Err(FileError::Delete { path: path.into(), cause }),
+        _ => Ok(()),
+    }
+}
+
+/// Deletes a directory that contains only its `.gitignore`. With other files it stays, and git keeps ignoring them.
+pub(super) fn delete_unused_directory(directory: &Path) {
+    let has_one_entry = fs::read_dir(directory).is_ok_and(|entries| entries.count() == 1);
+    if has_one_entry && fs::remove_file(directory.join(".gitignore")).is_ok() {
+        // An empty directory that remains does no harm.
+        let _ = fs::remove_dir(directory);
     }
 }
 
 /// Checks that a file which a setup would create does not exist.
-pub(super) fn check_unused(path: &Path) -> Result<(), String> {
-    let message = "exists, and `signpost init` has not written it: move it, or use another directory";
-    path.symlink_metadata().map_or(Ok(()), |_| Err(format!("{} {message}", path.display())))
+pub(super) fn check_unused(path: &Path) -> Result<(), FileError> {
+    if path.symlink_metadata().is_ok() {
+        return Err(FileError::Occupied { path: path.to_owned() });
+    }
+    Ok(())
 }

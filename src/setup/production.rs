@@ -1,311 +1,401 @@
-//! Instances in all clusters, which are peers. See docs/production.md.
+//! Plans for pods in all clusters, which are peers. See docs/production.md.
 //!
-//! Each run compares the configuration file with the clusters, so it needs no record of earlier runs. It installs the
-//! clusters in `chart.clusters`. Such a cluster is new until it also has an entry in `clusters`, which needs the addresses of
-//! its load balancers. From then on, its key for peers proves that a context leads to it.
+//! Each run compares the configuration file with the clusters, so it needs no record of earlier runs. The chart is installed
+//! in the clusters of `chart.clusters`. Such a cluster is new until it also has an entry in `clusters`, which needs the
+//! addresses of its load balancers. From then on, its key for peers proves that a context leads to it.
 
 mod file;
+mod first_file;
 mod forwarding;
 mod helm;
+mod load_balancers;
+mod monitoring;
+mod new_peers;
+mod release;
+mod secret;
+mod shared_keys;
 mod site;
-mod zone_keys;
 
-use std::collections::BTreeSet;
-use std::fmt;
 use std::path::Path;
 
-use signpost_core::model::Label;
-
 use self::file::ProductionFile;
+pub(super) use self::forwarding::Forwarding;
 use self::helm::Helm;
+pub(super) use self::helm::write_chart;
+pub(super) use self::load_balancers::warn_of_unlisted_addresses;
+use self::load_balancers::{LoadBalancers, PUBLIC_SERVICE, read_addresses};
+use self::new_peers::NewPeer;
+pub(super) use self::new_peers::{NewPeers, Preparation};
+pub(super) use self::release::ReleaseUpgrade;
 use self::site::Site;
-use self::zone_keys::SharedKeys;
 use super::accounts::NAMESPACE;
-use super::files::{FileChange, Paths, read};
-use super::{Cluster, ContextChoice, ContextSelection};
-use crate::config::{check_for_pods, config_option};
-use crate::files::atomic::create_private_directory;
+use super::claims::UsedHosts;
+use super::cluster::Cluster;
+use super::error::{Error, SkippedCluster, UsageError};
+use super::files::{self, FileChange, Paths};
+use super::options::{ContextChoice, ContextSelection, HelmOptions, InitOptions};
+use super::plan::{Conclusion, Plan};
+use super::step::{ClusterStep, Step};
+use super::survey::Survey;
+use super::yaml_list::YamlList;
+use super::zone_keys::ZoneKey;
+use crate::config::check_for_pods;
 
-// clap would show a documentation comment in the help.
-#[derive(Debug, Default, PartialEq, clap::Args)]
-pub struct ProductionOptions {
-    /// Image of Signpost in a registry that the clusters reach. The first run needs it.
-    #[arg(long, value_name = "REPOSITORY[:TAG]")]
-    image: Option<String>,
-    /// URL of the database with the locations of clients. Default: DB-IP City Lite.
-    #[arg(long, value_name = "URL")]
-    locations: Option<String>,
-    /// Print the Helm commands instead of running them.
-    #[arg(long)]
-    print: bool,
-}
-
-/// Changes of one run. Its `Display` form is what the user confirms.
-pub struct Production {
+/// Plan in the making, with the facts on which it is based.
+struct Planner {
     paths: Paths,
+    /// Configuration file with the edits that are planned so far.
     file: ProductionFile,
     helm: Helm,
-    keys: SharedKeys,
-    /// Contexts of all clusters, including the skipped ones.
+    /// Contexts of all clusters in `chart.clusters`, including the skipped ones.
     contexts: Vec<ContextChoice>,
-    /// Clusters to install or update, the healthy ones first.
-    sites: Vec<Site>,
-    leaving: Vec<Site>,
-    /// Errors of clusters that are skipped. A change such as `weight: 0` must still reach the others.
-    skipped: Vec<String>,
-    notes: Vec<String>,
+    plan: Plan,
 }
 
-impl Production {
-    /// Reports whether the file `config` has the section `chart`.
-    pub fn exists(config: &Path) -> bool {
-        read(config).ok().flatten().is_some_and(|text| text.lines().any(|line| line.starts_with("chart:")))
+/// Reports whether the file `config` has the section `chart`, even if the file is invalid.
+pub(super) fn has_chart_section(config: &Path) -> bool {
+    let Ok(Some(text)) = files::read(config) else { return false };
+    text.lines().any(|line| line.starts_with("chart:"))
+}
+
+/// Returns the NS, address and DS records that the parents of the zones in the file `config` need.
+pub(super) fn parent_records(config: &Path) -> Result<String, Error> {
+    ProductionFile::read(config)?.parent_records()
+}
+
+/// Plans the installation in new clusters. The existing clusters are updated, so that they learn the new peers.
+pub(super) async fn plan_init(paths: Paths, options: &InitOptions) -> Result<Plan, Error> {
+    let is_first_run = !paths.config.exists();
+    let file = if is_first_run {
+        first_file::create(&paths.config, options)?
+    } else {
+        let file = ProductionFile::read(&paths.config)?;
+        first_file::check_agrees(&file, options)?;
+        file
+    };
+    let mut planner = Planner::new(paths, file, options.helm)?;
+    let named = planner.select(&options.contexts)?;
+    // With --context, this run may complete an interrupted one whose clusters are no longer new.
+    if named.is_empty() && planner.contexts.iter().all(|choice| planner.file.has_peer(&choice.name)) {
+        return Err(UsageError::NothingToAdd { config: planner.paths.config }.into());
     }
 
-    /// Plans a run. With `remove`, the contexts in `selection` leave, or else all. Nothing is changed.
-    pub async fn plan(
-        config: &Path,
-        selection: &ContextSelection,
-        options: &ProductionOptions,
-        is_signed: bool,
-        remove: bool,
-    ) -> Result<Production, String> {
-        let paths = Paths::beside(config);
-        let mut file = ProductionFile::read(config)?;
-        file.apply_options(selection, options, is_signed)?;
-        let helm = Helm::new(paths.state.join("chart"), options.print)?;
-        let (keys, contexts, sites, leaving, skipped, notes) = Default::default();
-        let known = file.contexts(&paths.read_contexts()?)?;
-        let chosen = selection.choose(&known)?;
-        let mut plan = Production { paths, file, helm, keys, contexts, sites, leaving, skipped, notes };
-        let required = if remove || !selection.contexts.is_empty() { &chosen[..] } else { &[] };
-        plan.merge_contexts(known, &chosen, remove);
-        plan.connect(required, remove).await?;
-        plan.describe_new_sites(selection).await?;
-        plan.keys = SharedKeys::plan(&plan.file, plan.sites.iter().chain(&plan.leaving), plan.skipped.is_empty())?;
-        // Otherwise, the file is checked when it has its keys and its first cluster.
-        if let Some(site) = plan.sites.iter().find(|site| !site.is_new && plan.keys.are_written()) {
-            check_for_pods(config, site.name().as_str())?;
+    let sites = planner.read_sites(planner.contexts.clone(), &named).await?;
+    let mut peers = Vec::new();
+    if sites.iter().any(|site| site.is_new) {
+        let surveys = survey_all(&sites).await?;
+        if is_first_run {
+            let hosts: UsedHosts = surveys.iter().flat_map(|survey| survey.hosts.iter().cloned()).collect();
+            first_file::add_host_zones(&mut planner.file, options, &hosts, &mut planner.plan.notes)?;
         }
-        Ok(plan)
+        peers = planner.describe_new_sites(&sites, &surveys).await?;
+    } else {
+        planner
+            .plan
+            .notes
+            .push("No cluster is new. For a changed file or an upgrade, use `signpost apply`.".to_owned());
     }
 
-    /// Lists the `known` clusters and the `chosen` ones, whose contexts take precedence.
-    fn merge_contexts(&mut self, known: Vec<ContextChoice>, chosen: &[ContextChoice], remove: bool) {
-        self.contexts = known;
-        for choice in chosen {
+    let keys = planner.begin(&Vec::from_iter(&sites))?;
+    let needs_load_balancers = planner.add_peers(peers).await;
+    if needs_load_balancers && planner.helm.only_prints {
+        planner.plan.conclusion = Some(Conclusion::CreateLoadBalancers);
+    } else {
+        planner.roll_out(&sites, &[], &keys)?;
+    }
+    Ok(planner.plan)
+}
+
+/// Plans the update of the installed clusters with the file and with this program's chart.
+pub(super) async fn plan_apply(paths: Paths, contexts: &ContextSelection, helm: HelmOptions) -> Result<Plan, Error> {
+    let file = ProductionFile::read(&paths.config)?;
+    let mut planner = Planner::new(paths, file, helm)?;
+    let named = planner.select(contexts)?;
+    let sites = planner.read_installed_sites(planner.contexts.clone(), &named).await?;
+    let keys = planner.begin(&Vec::from_iter(&sites))?;
+    planner.roll_out(&sites, &[], &keys)?;
+    Ok(planner.plan)
+}
+
+/// Plans the removal of the clusters in `contexts`, or without any of all clusters.
+///
+/// Resolvers keep asking a cluster until the TTL of its NS record has ended, so a removal takes two runs. The first one ends
+/// the forwarding and deletes the NS record. The user later uninstalls the release, and the second run deletes the rest.
+pub(super) async fn plan_removal(paths: Paths, contexts: &ContextSelection, helm: HelmOptions) -> Result<Plan, Error> {
+    let file = ProductionFile::read(&paths.config)?;
+    let mut planner = Planner::new(paths, file, helm)?;
+    let leaving = planner.read_leaving_sites(contexts).await?;
+    let mut remaining = planner.contexts.clone();
+    remaining.retain(|choice| leaving.iter().all(|site| *site.name() != choice.name));
+    let staying = planner.read_installed_sites(remaining, &[]).await?;
+
+    let keys = planner.begin(&Vec::from_iter(staying.iter().chain(&leaving)))?;
+    let mut uninstall_commands = Vec::new();
+    for site in &leaving {
+        planner.withdraw(site).await?;
+        if let Some(release) = &site.release {
+            planner.plan.notes.push(format!("The release {release} in {} and its keys stay.", site.name()));
+            let helm = site.cluster.choice.helm();
+            uninstall_commands.push(format!("{helm} uninstall {release} --namespace {NAMESPACE}"));
+        } else {
+            planner.forget(site)?;
+        }
+    }
+
+    if !staying.is_empty() {
+        planner.roll_out(&staying, &leaving, &keys)?;
+    } else if !leaving.is_empty() {
+        planner.plan.conclusion = Some(Conclusion::ReleasesRemoved { config: planner.paths.config.clone() });
+    }
+    let needs_pods = matches!(planner.plan.conclusion, Some(Conclusion::StartPods));
+    if !uninstall_commands.is_empty() && !needs_pods {
+        planner.plan.conclusion = Some(Conclusion::Uninstall { commands: uninstall_commands });
+    }
+    Ok(planner.plan)
+}
+
+/// Reading of the clusters.
+impl Planner {
+    fn new(paths: Paths, file: ProductionFile, options: HelmOptions) -> Result<Planner, Error> {
+        let helm = Helm::new(paths.state.join("chart"), options)?;
+        let contexts = file.contexts(&paths.read_contexts()?)?;
+        Ok(Planner { paths, file, helm, contexts, plan: Plan::default() })
+    }
+
+    /// Updates the contexts from `--context` and `--kubeconfig`, and adds unknown ones. Returns those that `--context` names.
+    fn select(&mut self, selection: &ContextSelection) -> Result<Vec<ContextChoice>, Error> {
+        let chosen = selection.choose(&self.contexts)?;
+        for choice in &chosen {
             match self.contexts.iter_mut().find(|known| known.name == choice.name) {
                 Some(known) => *known = choice.clone(),
-                None if remove => self.notes.push(format!("`chart.clusters` has no cluster {}.", choice.name)),
                 None => self.contexts.push(choice.clone()),
             }
         }
+        Ok(if selection.named.is_empty() { Vec::new() } else { chosen })
     }
 
-    /// Reads all clusters. One that fails is skipped, unless it is `required`. With `remove`, the required ones leave.
-    async fn connect(&mut self, required: &[ContextChoice], remove: bool) -> Result<(), String> {
-        for choice in &self.contexts {
-            let name = &choice.name;
-            let leaves = remove && required.contains(choice);
+    /// Reads the clusters of `contexts`. One that fails is skipped, unless it is `required`.
+    ///
+    /// Healthy clusters come first. A bad change then fails in a cluster whose failure stops the plan.
+    async fn read_sites(
+        &mut self,
+        contexts: Vec<ContextChoice>,
+        required: &[ContextChoice],
+    ) -> Result<Vec<Site>, Error> {
+        let mut sites = Vec::new();
+        for choice in contexts {
             let site = match Cluster::connect(choice.clone()).await {
-                Ok(cluster) => Site::read(cluster, &self.file, leaves).await,
-                Err(error) if leaves => Err(format!("{error}\n{}", self.file.advice_for_lost(name))),
+                Ok(cluster) => Site::read(cluster, &self.file).await,
                 Err(error) => Err(error),
             };
-            let site = match site {
-                Err(error) if !required.contains(choice) => {
-                    self.skipped.push(format!("{name} is not updated: {error}"));
-                    continue;
-                }
-                site => site?,
-            };
-            if let Some(other) =
-                self.sites.iter().chain(&self.leaving).find(|other| other.cluster.uid == site.cluster.uid)
-            {
-                let first = &other.cluster.choice.context;
-                let second = &choice.context;
-                return Err(format!("the contexts {first} and {second} lead to the same cluster: omit one of them"));
+            match site {
+                Ok(site) => sites.push(site),
+                Err(cause) => self.skip_unless_required(&choice, required, cause)?,
             }
-
-            if leaves { &mut self.leaving } else { &mut self.sites }.push(site);
         }
-        self.sites.sort_by_key(|site| !site.is_healthy);
+        sites.sort_by_key(|site| !site.is_healthy);
+        Ok(sites)
+    }
+
+    /// Reads clusters as [`read_sites`](Self::read_sites) does, but a new cluster counts as a failure.
+    async fn read_installed_sites(
+        &mut self,
+        contexts: Vec<ContextChoice>,
+        required: &[ContextChoice],
+    ) -> Result<Vec<Site>, Error> {
+        let mut installed = Vec::new();
+        for choice in contexts {
+            if self.file.has_peer(&choice.name) {
+                installed.push(choice);
+            } else {
+                let cause = UsageError::NotInstalled { name: choice.name.clone(), context: choice.context.clone() };
+                self.skip_unless_required(&choice, required, cause.into())?;
+            }
+        }
+        self.read_sites(installed, required).await
+    }
+
+    fn skip_unless_required(
+        &mut self,
+        choice: &ContextChoice,
+        required: &[ContextChoice],
+        cause: Error,
+    ) -> Result<(), Error> {
+        if required.contains(choice) {
+            return Err(cause);
+        }
+        self.plan.skipped.push(SkippedCluster { name: choice.name.clone(), cause });
         Ok(())
     }
 
-    /// Adds what the new clusters have to the file: their monitoring, and in a new file their host names.
-    async fn describe_new_sites(&mut self, selection: &ContextSelection) -> Result<(), String> {
-        if !self.sites.iter().any(|site| site.is_new) {
-            return Ok(());
+    /// Reads the clusters that `selection` removes. All of them must be reachable.
+    async fn read_leaving_sites(&mut self, selection: &ContextSelection) -> Result<Vec<Site>, Error> {
+        let mut sites = Vec::new();
+        for choice in selection.choose(&self.contexts)? {
+            let name = choice.name.clone();
+            let Some(known) = self.contexts.iter_mut().find(|known| known.name == name) else {
+                self.plan.notes.push(format!("`chart.clusters` has no cluster {name}."));
+                continue;
+            };
+            *known = choice.clone();
+            let cluster = Cluster::connect(choice).await.map_err(|cause| self.file.suggest_lost(&name, cause))?;
+            sites.push(Site::read(cluster, &self.file).await?);
         }
-        let mut surveys = Vec::new();
-        for site in &self.sites {
-            surveys.push(super::survey::Survey::read(&site.cluster).await?);
-        }
-        let routes: BTreeSet<_> = surveys.iter().flat_map(|survey| survey.hosts.iter().cloned()).collect();
-        self.file.add_host_zones(selection, &routes, &mut self.notes)?;
-        let has_public_address = surveys.iter().any(|survey| survey.has_public_address);
-        for (site, survey) in self.sites.iter_mut().zip(surveys).filter(|(site, _)| site.is_new) {
-            site.settings = survey.settings(site.name(), has_public_address, &mut self.notes);
-            self.file.add("/chart/clusters", &site.chart_entry(&mut self.notes).await?)?;
+        Ok(sites)
+    }
+
+    /// Lists the new clusters in `chart.clusters`. Returns their keys and settings for `clusters`, where they are listed once
+    /// they have addresses. `surveys` has one survey for each of `sites`.
+    async fn describe_new_sites(&mut self, sites: &[Site], surveys: &[Survey]) -> Result<Vec<NewPeer>, Error> {
+        let any_is_public = surveys.iter().any(|survey| survey.has_public_address);
+        let mut peers = Vec::new();
+        for (site, survey) in sites.iter().zip(surveys).filter(|(site, _)| site.is_new) {
+            let settings = survey.settings(site.name(), any_is_public, &mut self.plan.notes);
+            let chart_entry = monitoring::chart_entry(&site.cluster, &mut self.plan.notes).await?;
+            self.file.add(YamlList::CHART_CLUSTERS, &chart_entry)?;
+            peers.push(NewPeer::new(site, settings).await?);
         }
         if self.contexts.len() < 3 {
-            let limit =
-                "With fewer than three clusters, pods can miss the failure of a load balancer in their own cluster";
-            self.notes.push(format!("{limit} (docs/voting.md#witnesses)."));
+            self.plan.notes.push(
+                "With fewer than three clusters, pods can miss the failure of a load balancer in their own cluster \
+                 (docs/voting.md#witnesses)."
+                    .to_owned(),
+            );
         }
-        Ok(())
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.sites.is_empty() && self.leaving.is_empty()
-    }
-
-    /// Makes the changes. Returns the next step for the user.
-    pub async fn apply(mut self) -> Result<String, String> {
-        let next_step = if self.is_empty() { String::new() } else { self.change_clusters().await? };
-        if self.skipped.is_empty() { Ok(next_step) } else { Err(self.skipped.join("\n")) }
-    }
-
-    async fn change_clusters(&mut self) -> Result<String, String> {
-        for site in self.sites.iter().chain(&self.leaving) {
-            site.cluster.confirm_identity().await?;
-        }
-        self.write_files()?;
-        let uninstall = self.remove_sites().await?;
-        if !self.sites.is_empty() {
-            if !self.add_sites().await? {
-                return Ok(
-                    "\nNext, create the load balancers with these commands, and then repeat this one.\n".to_owned()
-                );
-            } else if !self.update_sites().await? {
-                return Ok("\nNext, start the pods with these commands, and then repeat this one.\n".to_owned());
-            }
-        }
-        let config = &self.paths.config;
-        Ok(if !uninstall.is_empty() {
-            format!(
-                "\nNext, delete the records of these clusters in the parent zone. After their TTL and at least an hour,\n\
-                 uninstall the releases, and then repeat this command:\n{uninstall}"
-            )
-        } else if self.sites.is_empty() {
-            format!("\nRemoved. {}, DNSSEC keys and the namespaces stay.\n", config.display())
-        } else {
-            let records = self.file.delegation(&self.keys)?;
-            let option = config_option(config);
-            format!(
-                "\nDone. Next, give the parent zone these records. `signpost diagnose{option}` checks them.\n{records}"
-            )
-        })
-    }
-
-    /// Gives the file and the keys to all clusters. Returns false if pods must start before the zones can be forwarded.
-    async fn update_sites(&mut self) -> Result<bool, String> {
-        let mut started = Vec::new();
-        // A leaving cluster must also stop naming itself in NS records.
-        let running = self.leaving.iter().filter(|site| site.is_healthy);
-        for site in self.sites.iter().chain(running) {
-            check_for_pods(&self.paths.config, site.name().as_str())?;
-            match self.keys.store(site).await.and_then(|()| self.helm.upgrade(&self.file, &site.cluster, false)) {
-                // A change that breaks one cluster must not reach the next.
-                Err(error) if site.is_healthy || site.is_new => return Err(error),
-                Err(error) => self.skipped.push(error),
-                Ok(()) => started.extend((site.is_healthy || !self.helm.only_prints).then_some(site.name())),
-            }
-        }
-        let mut are_ready = true;
-        for site in &self.sites {
-            are_ready &=
-                started.contains(&site.name()) && site.forward(&self.file.forwarded_zones(site.name())?).await?;
-            for address in site.addresses(&self.file).await.iter().flat_map(|found| self.file.unlisted(found)) {
-                let advice = "if it is new, correct `peer.address` or `nameServers`";
-                eprintln!(
-                    "warning: the file lacks the address {address} of a load balancer in {}: {advice}",
-                    site.name()
-                );
-            }
-        }
-        Ok(are_ready)
-    }
-
-    fn write_files(&mut self) -> Result<(), String> {
-        for directory in [&self.paths.credentials, &self.paths.state] {
-            let failed = |error| format!("{}: cannot be created: {error}", directory.display());
-            create_private_directory(directory).map_err(failed)?;
-        }
-        let contexts = serde_json::to_string_pretty(&self.contexts).map_err(|error| error.to_string())? + "\n";
-        FileChange::new(self.paths.contexts(), Some(contexts))?.iter().try_for_each(FileChange::apply)?;
-        self.file.save()?;
-        self.keys.write_files()?;
-        self.helm.write_chart()
-    }
-
-    /// Removes the leaving clusters that have no release. Returns the commands that uninstall the other ones.
-    async fn remove_sites(&mut self) -> Result<String, String> {
-        let mut commands = String::new();
-        for site in &self.leaving {
-            site.forward(&[]).await?;
-            self.file.remove_name_server(site.name())?;
-            self.file.save()?;
-            if let Some(release) = &site.release {
-                let context = site.cluster.choice.options("--kube-context");
-                commands += &format!("  helm {context} uninstall {release} --namespace {NAMESPACE}\n");
-                continue;
-            }
-            // The entry goes before its key, or a run after an interruption would not recognise the cluster.
-            self.file.remove("/clusters", site.name().as_str())?;
-            self.file.save()?;
-            site.delete_secrets().await?;
-            self.file.remove("/chart/clusters", site.name().as_str())?;
-            self.file.save()?;
-        }
-        Ok(commands)
-    }
-
-    /// Creates the keys and load balancers of the new clusters, and lists them in the file. Returns false if the user
-    /// must run the printed commands first.
-    async fn add_sites(&mut self) -> Result<bool, String> {
-        let mut has_printed = false;
-        let mut keys = Vec::new();
-        for site in self.sites.iter().filter(|site| site.is_new) {
-            keys.push((site, site.create_key().await?));
-            if site.addresses(&self.file).await.is_err() {
-                self.helm.upgrade(&self.file, &site.cluster, true)?;
-                has_printed = self.helm.only_prints;
-            }
-        }
-        for (site, key) in keys.into_iter().filter(|_| !has_printed) {
-            match site.wait_for_addresses(&self.file).await {
-                Ok(addresses) => self.file.add_peer(site.name(), &key, &addresses, &site.settings)?,
-                Err(error) => self.skipped.push(error),
-            }
-        }
-        self.sites.retain(|site| self.file.entry(site.name()).is_some());
-        self.file.save().map(|()| !has_printed)
+        Ok(peers)
     }
 }
 
-impl fmt::Display for Production {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = |sites: &mut dyn Iterator<Item = &Site>| {
-            Vec::from_iter(sites.map(Site::name).map(Label::as_str)).join(", ")
-        };
-        for site in self.leaving.iter().chain(&self.sites) {
-            write!(f, "{site}")?;
+/// Planning of the steps.
+impl Planner {
+    /// Checks all `sites` and the file, and adds the first steps of every plan: they confirm the clusters' identities, and
+    /// write the files that Helm needs. Returns the DNSSEC keys.
+    fn begin(&mut self, sites: &[&Site]) -> Result<Vec<ZoneKey>, Error> {
+        check_distinct(sites)?;
+        let keys = shared_keys::find(&self.file, sites, &self.plan.skipped)?;
+        let missing_keys: Vec<ZoneKey> = keys.iter().filter(|key| !key.path().exists()).cloned().collect();
+        // A file without its keys or without any cluster is not valid yet. A later step checks it in any case.
+        if missing_keys.is_empty()
+            && let Some(site) = sites.iter().find(|site| !site.is_new)
+        {
+            check_for_pods(&self.paths.config, site.name().as_str()).map_err(Error::InvalidConfig)?;
         }
-        let new = names(&mut self.sites.iter().filter(|site| site.is_new));
-        let removed = names(&mut self.leaving.iter().filter(|site| site.release.is_none()));
-        for (word, names) in [("with", new), ("without", removed)].into_iter().filter(|(_, names)| !names.is_empty()) {
-            writeln!(f, "Write {} {word} {names}.", self.paths.config.display())?;
+        if sites.is_empty() {
+            return Ok(keys);
         }
-        if !self.is_empty() {
-            write!(f, "{}", self.keys)?;
-        } else if self.skipped.is_empty() {
-            writeln!(f, "Nothing to change.")?;
-        } else {
-            // The error of the run lists the skipped clusters.
+
+        for site in sites {
+            self.plan.add_in(&site.cluster, ClusterStep::ConfirmIdentity);
+        }
+        self.plan.add(Step::CreateDirectory(self.paths.credentials.clone()));
+        self.plan.add(Step::CreateDirectory(self.paths.state.clone()));
+        let contexts = serde_json::to_string_pretty(&self.contexts).expect("the paths of options are UTF-8") + "\n";
+        self.plan.add(Step::SaveProgress(FileChange::to_content(self.paths.contexts(), Some(contexts))?));
+        self.plan.add(Step::SaveProgress(self.file.take_edits()));
+        self.plan.add(Step::WriteZoneKeys(missing_keys));
+        self.plan.add(Step::WriteChart(self.helm.chart.clone()));
+        Ok(keys)
+    }
+
+    /// Adds the steps that give new clusters their keys and load balancers, and then list them in `clusters`. Returns whether
+    /// any load balancer must be created.
+    async fn add_peers(&mut self, peers: Vec<NewPeer>) -> bool {
+        let mut needs_load_balancers = false;
+        for peer in &peers {
+            let mut preparation = Preparation { objects: peer.missing_objects.clone(), load_balancers: None };
+            if LoadBalancers::read(&peer.cluster, &self.file).await.is_err() {
+                preparation.load_balancers = Some(self.helm.create_services(&self.file, &peer.cluster));
+                needs_load_balancers = true;
+            }
+            self.plan.add_in(&peer.cluster, ClusterStep::Prepare(preparation));
+        }
+        // Load balancers whose commands are only printed get no addresses in this run.
+        let gets_addresses = !needs_load_balancers || !self.helm.only_prints;
+        if !peers.is_empty() && gets_addresses {
+            self.plan.add(Step::AddPeers(Box::new(NewPeers { file: self.file.clone(), peers })));
+        }
+        needs_load_balancers
+    }
+
+    /// Adds the steps that give the file and the `keys` to the clusters, and then forward the zones in the `staying` ones.
+    fn roll_out(&mut self, staying: &[Site], leaving: &[Site], keys: &[ZoneKey]) -> Result<(), Error> {
+        if staying.is_empty() {
             return Ok(());
         }
-        self.notes.iter().chain(&self.skipped).try_for_each(|note| writeln!(f, "{note}"))
+        let config = self.paths.config.clone();
+        // The pods of a leaving cluster must also stop naming that cluster in NS records.
+        for site in staying.iter().chain(leaving.iter().filter(|site| site.is_healthy)) {
+            let upgrade = ReleaseUpgrade::new(site, keys, self.helm.upgrade(&self.file, &site.cluster));
+            self.plan.add_in(&site.cluster, ClusterStep::CheckConfigForPods(config.clone()));
+            self.plan.add_in(&site.cluster, ClusterStep::UpgradeRelease(upgrade));
+        }
+
+        self.plan.conclusion = Some(Conclusion::Delegate { config: config.clone() });
+        for site in staying {
+            let zones = self.file.forwarded_zones(site.name())?;
+            if self.helm.only_prints && !site.is_healthy {
+                // Until the user has started the pods, forwarded queries would get no answer.
+                self.plan.conclusion = Some(Conclusion::StartPods);
+            } else {
+                self.plan.add_in(&site.cluster, ClusterStep::Forward(Forwarding::new(site, zones)));
+            }
+            self.plan.add_in(&site.cluster, ClusterStep::CompareAddresses(config.clone()));
+        }
+        Ok(())
     }
+
+    /// Adds the steps after which neither pods nor resolvers send new queries to a cluster's Signpost.
+    async fn withdraw(&mut self, site: &Site) -> Result<(), Error> {
+        let name = site.name();
+        self.plan.add_in(&site.cluster, ClusterStep::Forward(Forwarding::new(site, Vec::new())));
+
+        let public_addresses = read_addresses(&site.cluster, PUBLIC_SERVICE).await?;
+        if let Some(server) = self.file.find_name_server(name, &public_addresses) {
+            self.file.remove(YamlList::NAME_SERVERS, &server)?;
+            self.plan.add(Step::ChangeFile(self.file.take_edits()));
+            self.plan.notes.push(format!("{server} is deleted from `nameServers`."));
+        } else if self.file.has_name_server_of_unknown_cluster() {
+            self.plan.notes.push(format!("If `nameServers` still has an entry for {name}, delete it yourself."));
+        }
+        Ok(())
+    }
+
+    /// Adds the steps that delete the keys and the entries of a cluster whose release is gone.
+    fn forget(&mut self, site: &Site) -> Result<(), Error> {
+        // The entry goes before its key, or a run after an interruption would not recognise the cluster.
+        self.file.remove(YamlList::CLUSTERS, site.name().as_str())?;
+        self.plan.add(Step::ChangeFile(self.file.take_edits()));
+
+        let secrets =
+            [&site.keys_secret, &site.peer_secret].into_iter().filter_map(|secret| secret.if_created_by_init());
+        self.plan.add_in(&site.cluster, ClusterStep::ConfirmNoRelease);
+        self.plan.add_in(&site.cluster, ClusterStep::Delete(secrets.cloned().collect()));
+
+        self.file.remove(YamlList::CHART_CLUSTERS, site.name().as_str())?;
+        self.plan.add(Step::ChangeFile(self.file.take_edits()));
+        self.plan.notes.push(format!("{} is deleted from `clusters` and `chart.clusters`.", site.name()));
+        Ok(())
+    }
+}
+
+/// Checks that no two contexts lead to the same cluster.
+fn check_distinct(sites: &[&Site]) -> Result<(), UsageError> {
+    for (position, site) in sites.iter().enumerate() {
+        if let Some(earlier) = sites[..position].iter().find(|earlier| earlier.cluster.uid == site.cluster.uid) {
+            return Err(UsageError::ClusterTwice {
+                first: earlier.cluster.choice.context.clone(),
+                second: site.cluster.choice.context.clone(),
+                name: earlier.name().clone(),
+            });
+        }
+    }
+    Ok(())
+}
+
+async fn survey_all(sites: &[Site]) -> Result<Vec<Survey>, Error> {
+    let mut surveys = Vec::new();
+    for site in sites {
+        surveys.push(Survey::read(&site.cluster).await?);
+    }
+    Ok(surveys)
 }

@@ -1,4 +1,4 @@
-//! `signpost init` and credentials with real API servers. `tests/documented` follows the steps that succeed.
+//! `signpost init`, `apply`, `remove` and credentials with real API servers. `tests/documented` follows the steps that succeed.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -111,6 +111,8 @@ fn invalid_input_changes_nothing_and_an_interrupted_run_is_completed() {
         "init --local --zone fed.example.com --context berlin",
         "nothing was changed: answer y, or use --yes",
     );
+    user.assert_error("apply", "create it with `signpost init`");
+    user.assert_error("apply --zone fed.example.com", "--zone is an option of `signpost init`");
     fs::write(user.path("signpost.yaml"), "mine").expect("a writable directory");
     user.assert_error(&format!("{INIT} berlin"), "signpost.yaml exists, and `signpost init` has not written it");
     user.assert_error("kubeconfig --context berlin signpost.yaml", "Signpost has not written it");
@@ -143,11 +145,13 @@ fn invalid_input_changes_nothing_and_an_interrupted_run_is_completed() {
     // A context that now leads to another cluster deletes nothing there.
     user.set_context("oregon", &berlin);
     user.assert_error(
-        "init --yes --remove --context oregon",
+        "remove --yes --context oregon",
         "leads to another cluster than the one that was set up as oregon",
     );
     user.assert_error("init --yes --zone other.example.com", "this directory is set up for fed.example.com");
     user.set_context("oregon", &oregon);
+    user.assert_error("init --yes", "run `signpost apply`");
+    user.assert_error("apply --yes --context alias", "add it with `signpost init --context alias=alias`");
 
     // A revoked token is replaced by another one.
     let kubeconfig =
@@ -155,18 +159,18 @@ fn invalid_input_changes_nothing_and_an_interrupted_run_is_completed() {
     let revoked = kubeconfig();
     let names = accounts(&clusters[1]);
     clusters[1].kubectl(&["-n", "signpost", "delete", "secrets", "--all"]);
-    user.run("init --yes").expect("the setup is repaired");
+    user.run("apply --yes").expect("the setup is repaired");
     assert!(kubeconfig() != revoked && accounts(&clusters[1]) != names);
-    user.assert_error("init --yes --remove --config other.yaml", "this directory is set up for signpost.yaml");
+    user.assert_error("remove --yes --config other.yaml", "this directory is set up for signpost.yaml");
 
     // A colleague's setup keeps its token and the accounts.
     let colleague = Newcomer::new(&[("berlin", berlin)]);
     colleague.run(&format!("{INIT} berlin")).expect("a second setup");
-    let removal = user.run("init --yes --remove").expect("the removal succeeds");
+    let removal = user.run("remove --yes").expect("the removal succeeds");
     assert!(removal.contains("The accounts in berlin stay, because the Secret signpost/signpost-token-"), "{removal}");
     assert_eq!((user.file_count(), accounts(&clusters[1]).as_str()), (1, ""), "only .git remains");
-    assert!(colleague.run("init").expect("the other setup is complete").starts_with("Nothing to change.\n"));
-    assert!(user.run("init --remove").expect("a removal can be repeated").starts_with("Nothing to change.\n"));
+    assert!(colleague.run("apply").expect("the other setup is complete").starts_with("Nothing to change.\n"));
+    assert!(user.run("remove").expect("a removal can be repeated").starts_with("Nothing to change.\n"));
     // The test bed has created this namespace, so it is not deleted.
     clusters[1].kubectl(&["get", "namespace", "signpost"]);
 }
@@ -198,7 +202,7 @@ fn the_printed_commands_install_the_chart_for_a_private_cluster() {
     // The test bed has its own roles in this namespace.
     cluster.kubectl(&["delete", "namespace", "signpost"]);
 
-    // The chart also takes the file of a trial, whose token must then stay.
+    // The chart also takes the file of `init --local`, whose token must then stay.
     user.run(&format!("{INIT} kind-berlin --name-server 192.0.2.7 --dnssec")).expect("the setup succeeds");
     let (helm, chart) = ("helm --kube-context kind-berlin -n signpost", repository().join("config/helm/signpost"));
     shell(&format!(
@@ -206,16 +210,16 @@ fn the_printed_commands_install_the_chart_for_a_private_cluster() {
          kubectl -n signpost create secret generic signpost-kubeconfigs --from-file signpost-credentials/kind-berlin.kubeconfig",
         chart.display()
     ));
-    user.assert_error("init --yes --remove", "the release mine has the token of kind-berlin");
+    user.assert_error("remove --yes", "the release mine has the token of kind-berlin");
     let init = "init --yes --print --zone fed.example.com --context kind-berlin --image signpost:1.10";
     user.assert_error(init, "this directory is set up with --local");
     user.assert_error(&format!("{init} --config other/signpost.yaml"), "Signpost runs there with another file");
     shell(&format!("{helm} uninstall mine"));
-    assert!(user.run("init --yes --remove").expect("no release").contains("The accounts in kind-berlin stay"));
+    assert!(user.run("remove --yes").expect("no release").contains("The accounts in kind-berlin stay"));
     user.assert_error(init, "Signpost's accounts exist");
     cluster.kubectl(&["-n", "signpost", "delete", "secret/signpost-kubeconfigs"]);
     wait_for("the end of the accounts", DEADLINE, || {
-        user.run("init --yes --remove --context kind-berlin")?;
+        user.run("remove --yes --context kind-berlin")?;
         check_equal(accounts(&cluster), String::new())
     });
 
@@ -233,6 +237,8 @@ fn the_printed_commands_install_the_chart_for_a_private_cluster() {
     let config = signpost::config::load(&user.path("signpost.yaml")).expect("a valid configuration");
     assert_eq!(config.clusters[0].ingress.everywhere, ["172.18.255.0/24".parse().expect("a CIDR")]);
     user.assert_error("init --print --image signpost:2", "--image differs from signpost.yaml");
+    user.assert_error("init --print", "run `signpost apply`");
+    user.assert_error("apply --print --context tokyo", "add it with `signpost init --context tokyo=tokyo`");
 }
 
 /// k3s calls every context `default`, and its users keep one kubeconfig for each cluster.
@@ -252,7 +258,7 @@ fn contexts_with_the_same_name_in_separate_files_stay_apart() {
     assert_eq!([drains(0), drains(1)], ["", "configmap/directive\n"]);
 
     clusters[1].kubectl(&["-n", "signpost", "create", "serviceaccount", "somebody-else"]);
-    user.run("init --yes --remove").expect("the removal succeeds");
+    user.run("remove --yes").expect("the removal succeeds");
     let namespace =
         |n: usize| clusters[n].kubectl(&["get", "namespace", "signpost", "--ignore-not-found", "-o", "name"]);
     assert_eq!([namespace(0), namespace(1)], ["", "namespace/signpost\n"]);
@@ -376,7 +382,7 @@ fn init_prepares_publishing_and_its_removal_keeps_the_names() {
     });
     drop(process);
     write(&config);
-    user.run("init --remove --yes").unwrap_or_else(|error| panic!("{error}"));
+    user.run("remove --yes").unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(names(), "cart.shop.fed.example.com");
     assert!(!accounts(&clusters[1]).contains("-token-") && !user.path("signpost.yaml").exists());
 }

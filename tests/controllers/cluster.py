@@ -178,7 +178,7 @@ class Cluster:
 
 
 class Signpost:
-    """Program with the configuration that its command `init` writes. Only the listener differs."""
+    """Program with the configuration that its command `init --local` writes. Only the listener differs."""
 
     def __init__(self, program, number, clusters, options, view="external"):
         self.program, self.directory = Path(program).resolve(), WORK / f"signpost-{number}"
@@ -186,7 +186,7 @@ class Signpost:
         self.directory.mkdir()
         files = ":".join(str(cluster.kubeconfig) for cluster in clusters)
         contexts = " ".join(f"--context {cluster.name}" for cluster in clusters)
-        shell(f"cd {self.directory}; KUBECONFIG={files} {self.program} init --yes {options} {contexts} >init.log")
+        shell(f"cd {self.directory}; KUBECONFIG={files} {self.program} init --local --yes {options} {contexts} >init.log")
         config = yaml.safe_load((self.directory / "signpost.yaml").read_text())
         config["listeners"] = [{"addresses": [f"{self.address}:53"], "view": view}]
         write(self.directory / "signpost.yaml", yaml.safe_dump(config))

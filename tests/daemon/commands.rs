@@ -102,10 +102,17 @@ fn commands_find_the_default_file_and_print_json() {
 fn the_printed_undo_command_works_when_it_is_pasted() {
     let demo = Demo::new();
     fs::rename(demo.config(), demo.path().join("config/my demo.yaml")).expect("a writable directory");
-    let output =
-        shell(demo.path(), "signpost drain cluster-2 --no-wait --config 'config/my demo.yaml'").expect("a drain");
-    let (_, undo) = output.split_once("to undo: ").expect("a command");
-    assert_eq!(shell(demo.path(), undo), Ok("cluster-2: directive deleted (not confirmed)\n".to_owned()));
+    let options = "cluster-2 --no-wait --config 'config/my demo.yaml'";
+    for (command, wrong_undo, advice) in [
+        ("drain", "force-up --undo", "use `signpost undrain`"),
+        ("force-up", "undrain", "use `signpost force-up --undo`"),
+    ] {
+        let output = shell(demo.path(), &format!("signpost {command} {options}")).expect("a directive");
+        let error = shell(demo.path(), &format!("signpost {wrong_undo} {options}")).expect_err("another directive");
+        assert!(error.contains(advice), "{error}");
+        let (_, undo) = output.split_once("to undo: ").expect("a command");
+        assert_eq!(shell(demo.path(), undo), Ok("cluster-2: directive deleted (not confirmed)\n".to_owned()));
+    }
 }
 
 #[test]

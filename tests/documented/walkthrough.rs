@@ -21,6 +21,8 @@ use crate::setup::Environment;
 const DEADLINE: Duration = Duration::from_secs(60);
 /// Starts of the commands that only read from the server. They are repeated until their output is right.
 const QUERIES: [&str; 5] = ["dig ", "signpost explain ", "signpost dump ", "signpost status", "signpost history"];
+/// Starts of the commands that show a plan and ask for a confirmation.
+const PLANNING: [&str; 3] = ["signpost init", "signpost apply", "signpost remove"];
 /// The reader's configuration. docs/setup.md contains it, and changes its listeners later.
 pub const CONFIG: &str = "signpost.yaml";
 
@@ -120,7 +122,9 @@ impl Walkthrough {
         let output = match RETRIED.iter().any(|script| command.starts_with(script)) {
             true => try_wait_for(DEADLINE, || self.machine().run(command))?,
             // The reader confirms the plan.
-            false if command.starts_with("signpost init") => self.machine().run(&format!("echo y | {command}"))?,
+            false if PLANNING.iter().any(|start| command.starts_with(start)) => {
+                self.machine().run(&format!("echo y | {command}"))?
+            }
             false => self.machine().run(command)?,
         };
         if command.starts_with("dig ") {

@@ -205,7 +205,7 @@ fn a_primary_waits_before_it_returns_also_after_a_restart() {
     test.stop_backend(OREGON);
     test.expect(BERLIN);
     test.assert_output("force-up berlin", &["(active)"]);
-    test.assert_output("undrain berlin", &["directive deleted"]);
+    test.assert_output("force-up --undo berlin", &["directive deleted"]);
     assert!(!test.shell(&test.command("status"), "").contains("berlin: waits"));
 }
 

@@ -19,17 +19,17 @@ chart:
   mode: serve
 
   # Settings that differ between the clusters. Each entry has the `name` of a cluster and any keys of this section, as in
-  # {name: berlin, replicas: 3}. `signpost init` installs the chart in these clusters.
+  # {name: berlin, replicas: 3}. `signpost init` and `apply` install the chart in these clusters.
   clusters: []
 
-  # Zones that `signpost init` makes the cluster's DNS server forward to the Service signpost.
+  # Zones that `signpost init` and `apply` make the cluster's DNS server forward to the Service signpost.
   forwardedZones: []
 
   # Creates only the Services. `signpost init` uses this to learn the addresses of a new cluster.
   servicesOnly: false
 
   # Contents of the zone files and other text files that have relative paths in signpost.yaml. Each key is a path with
-  # _ instead of /. `signpost init` passes them with --set-file.
+  # _ instead of /. `signpost init` and `apply` pass them with --set-file.
   files: {}
 
   # Optional Secret with the kubeconfigs of the other clusters, one key for each. They are mounted in

@@ -4,92 +4,199 @@
 
 use serde_json::{Value, json};
 
-use crate::setup::Cluster;
-use crate::setup::accounts::KubeObject;
+use super::release::read_deployed_config;
+use super::site::Site;
+use crate::setup::cluster::Cluster;
+use crate::setup::error::Error;
+use crate::setup::object::KubeObject;
+use crate::setup::plan::Progress;
+use crate::setup::yaml_list::YamlList;
 
-/// Lines around the own block in a Corefile.
+/// Lines around Signpost's block in a Corefile.
 const BEGIN: &str = "# begin of the block of `signpost init`\n";
 const END: &str = "# end of the block of `signpost init`\n";
 
-/// ConfigMaps in kube-system. Those that do not exist are null.
-#[derive(Default)]
-pub struct ClusterDns {
-    coredns: Value,
-    /// Additions for CoreDNS on AKS and k3s, which restore the Corefile after a change.
-    custom: Value,
+/// Names of the ConfigMaps in kube-system. AKS and k3s restore the Corefile after a change, and take additions from the
+/// second one.
+const COREDNS: &str = "coredns";
+const CUSTOM: &str = "coredns-custom";
+
+/// Step that makes a cluster's DNS server forward exactly these zones to Signpost.
+pub struct Forwarding {
+    /// Names without their final dots. An empty list ends the forwarding.
+    zones: Vec<String>,
+    /// Change as it looked at the time of planning.
+    expected: Result<Option<CorefileChange>, Obstacle>,
 }
 
-/// Name of a ConfigMap, and a JSON merge patch for it.
-type Patch = (&'static str, Value);
+/// DNS server of a cluster, and the address to which it would forward.
+pub struct ClusterDns {
+    /// Content of the ConfigMap [`COREDNS`], or null.
+    coredns: Value,
+    /// Content of the ConfigMap [`CUSTOM`], or null.
+    custom: Value,
+    /// ClusterIP of the Service signpost, if that exists.
+    signpost_address: Option<String>,
+}
 
-impl ClusterDns {
-    pub async fn read(cluster: &Cluster) -> Result<ClusterDns, String> {
-        let read =
-            async |name| cluster.get("v1", "ConfigMap", "kube-system", name).await.map(Option::unwrap_or_default);
-        Ok(ClusterDns { coredns: read("coredns").await?, custom: read("coredns-custom").await? })
+/// JSON merge patch for one of the two ConfigMaps.
+#[derive(Debug, PartialEq)]
+struct CorefileChange {
+    config_map: &'static str,
+    patch: Value,
+}
+
+/// Reason why the forwarding is left to the user.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum Obstacle {
+    #[error("kube-system has no ConfigMap {COREDNS}")]
+    NoCoreDns,
+    /// CoreDNS does not start if two blocks have the same zone.
+    #[error("the configuration of CoreDNS already names {0}")]
+    ZoneInUse(String),
+}
+
+impl Forwarding {
+    pub(super) fn new(site: &Site, zones: Vec<String>) -> Forwarding {
+        Forwarding { expected: site.dns.change_for(&zones), zones }
     }
 
-    /// Returns the line for the plan, unless exactly `zones` are already forwarded to `address`.
-    pub fn describe(&self, zones: &[String], address: &str) -> Option<String> {
-        Some(match self.patch(zones, address).transpose()? {
-            Ok((name, _)) if zones.is_empty() => format!("end the forwarding in the ConfigMap kube-system/{name}"),
-            Ok((name, _)) => {
-                format!("forward all of {} to Signpost in the ConfigMap kube-system/{name}", zones.join(", "))
+    /// Returns the line for the plan, or `None` if the forwarding is already right.
+    pub fn describe(&self) -> Option<String> {
+        match &self.expected {
+            Ok(None) => None,
+            Ok(Some(change)) if self.zones.is_empty() => {
+                Some(format!("end the forwarding in the ConfigMap kube-system/{}", change.config_map))
             }
-            Err(reason) => format!("leave the forwarding to you (docs/clients.md), because {reason}"),
+            Ok(Some(change)) => Some(format!(
+                "forward all of {} to Signpost in the ConfigMap kube-system/{}",
+                self.zones.join(", "),
+                change.config_map
+            )),
+            Err(obstacle) => Some(format!("leave the forwarding to you (docs/clients.md), because {obstacle}")),
+        }
+    }
+
+    pub async fn carry_out(&self, cluster: &Cluster, progress: &mut Progress) -> Result<(), Error> {
+        // The Service of a new cluster has got its address after the planning.
+        let dns = ClusterDns::read(cluster).await?;
+        if !self.zones.is_empty() {
+            let config = read_deployed_config(cluster).await?;
+            if dns.signpost_address.is_none() || !self.zones.iter().all(|zone| has_zone(&config, zone)) {
+                progress.needs_pods = true;
+                return Ok(());
+            }
+        }
+        match dns.change_for(&self.zones) {
+            Ok(Some(change)) => dns.write(cluster, change).await,
+            Ok(None) | Err(_) => Ok(()),
+        }
+    }
+}
+
+impl ClusterDns {
+    pub async fn read(cluster: &Cluster) -> Result<ClusterDns, Error> {
+        let service = cluster.get("v1", "Service", "signpost").await?;
+        Ok(ClusterDns {
+            coredns: read_config_map(cluster, COREDNS).await?,
+            custom: read_config_map(cluster, CUSTOM).await?,
+            signpost_address: service.and_then(|service| service.json["spec"]["clusterIP"].as_str().map(str::to_owned)),
         })
     }
 
-    /// Makes the change that [`describe`](Self::describe) announces.
-    pub async fn forward(&self, cluster: &Cluster, zones: &[String], address: &str) -> Result<(), String> {
-        let Ok(Some((name, patch))) = self.patch(zones, address) else { return Ok(()) };
-        match [&self.coredns, &self.custom].into_iter().find(|map| map["metadata"]["name"] == name) {
-            Some(found) => cluster.patch(found, patch).await,
-            None => {
-                let metadata = json!({"name": name, "namespace": "kube-system"});
-                let new = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": patch["data"]});
-                KubeObject::new(new).create_in(cluster).await
+    /// Returns the change after which exactly `zones` are forwarded, or `None` if that is already so.
+    fn change_for(&self, zones: &[String]) -> Result<Option<CorefileChange>, Obstacle> {
+        let Some(corefile) = self.coredns["data"]["Corefile"].as_str() else {
+            return if zones.is_empty() { Ok(None) } else { Err(Obstacle::NoCoreDns) };
+        };
+        self.check_zones_unused(zones)?;
+
+        let (config_map, key) =
+            if corefile.contains("custom/*.server") { (CUSTOM, "signpost.server") } else { (COREDNS, "Corefile") };
+        let old = self.config_map(config_map)["data"][key].as_str().unwrap_or_default();
+        let mut new = without_signpost_block(old);
+        if !zones.is_empty() {
+            if !new.is_empty() && !new.ends_with('\n') {
+                new.push('\n');
             }
+            let address = self.signpost_address.as_deref().unwrap_or_default();
+            new += &signpost_block(zones, listening_port(corefile), address);
         }
+        if new == old {
+            return Ok(None);
+        }
+        // In a merge patch, null deletes the key.
+        let value = if new.is_empty() { Value::Null } else { new.into() };
+        Ok(Some(CorefileChange { config_map, patch: json!({"data": {key: value}}) }))
     }
 
-    /// Returns the change, `None` if none is needed, or the reason why it is not safe.
-    fn patch(&self, zones: &[String], address: &str) -> Result<Option<Patch>, String> {
-        let (name, map, key) = match self.coredns["data"]["Corefile"].as_str() {
-            Some(corefile) if corefile.contains("custom/*.server") => {
-                ("coredns-custom", &self.custom, "signpost.server")
-            }
-            Some(_) => ("coredns", &self.coredns, "Corefile"),
-            None if zones.is_empty() => return Ok(None),
-            None => return Err("kube-system has no ConfigMap coredns".to_owned()),
-        };
-        // CoreDNS does not start if two blocks have the same zone.
-        for (_, text) in [&self.coredns, &self.custom].iter().filter_map(|map| map["data"].as_object()).flatten() {
-            let text = without_own_block(text.as_str().unwrap_or_default()).to_ascii_lowercase();
-            let mut words = text.split(|c: char| !c.is_alphanumeric() && !"-._".contains(c));
-            if let Some(zone) = words.find(|word| zones.iter().any(|zone| zone == word.trim_end_matches('.'))) {
-                return Err(format!("the configuration of CoreDNS already names {zone}"));
+    fn config_map(&self, name: &str) -> &Value {
+        if name == CUSTOM { &self.custom } else { &self.coredns }
+    }
+
+    /// Checks that the user's own parts of both ConfigMaps name none of `zones`.
+    fn check_zones_unused(&self, zones: &[String]) -> Result<(), Obstacle> {
+        let files = [&self.coredns, &self.custom].into_iter().filter_map(|content| content["data"].as_object());
+        for (_, text) in files.flatten() {
+            let text = without_signpost_block(text.as_str().unwrap_or_default()).to_ascii_lowercase();
+            for word in text.split(|character: char| !character.is_alphanumeric() && !"-._".contains(character)) {
+                if zones.iter().any(|zone| zone == word.trim_end_matches('.')) {
+                    return Err(Obstacle::ZoneInUse(word.to_owned()));
+                }
             }
         }
-        let old = map["data"][key].as_str().unwrap_or_default();
-        let mut new = without_own_block(old);
-        if !zones.is_empty() {
-            let separator = if new.is_empty() || new.ends_with('\n') { "" } else { "\n" };
-            // Some distributions let CoreDNS listen on another port.
-            let mut root = self.coredns["data"]["Corefile"].as_str().unwrap_or_default().split([' ', '\n', '{']);
-            let port: u16 =
-                root.find_map(|word| word.rsplit('/').next()?.strip_prefix(".:")?.parse().ok()).unwrap_or(53);
-            let names: String = zones.iter().map(|zone| format!("{zone}:{port} ")).collect();
-            new +=
-                &format!("{separator}{BEGIN}{names}{{\n    errors\n    cache 30\n    forward . {address}\n}}\n{END}");
+        Ok(())
+    }
+
+    /// Patches the ConfigMap, or creates it if it does not exist.
+    async fn write(&self, cluster: &Cluster, change: CorefileChange) -> Result<(), Error> {
+        let existing = self.config_map(change.config_map);
+        if existing.is_null() {
+            let mut manifest = KubeObject::named("v1", "ConfigMap", "kube-system", change.config_map);
+            manifest.json["data"] = change.patch["data"].clone();
+            manifest.create_in(cluster).await
+        } else {
+            KubeObject::new(existing.clone()).patch_in(cluster, change.patch).await
         }
-        Ok((new != old).then(|| (name, json!({"data": {key: Some(new).filter(|text| !text.is_empty())}}))))
     }
 }
 
-fn without_own_block(corefile: &str) -> String {
-    let parts = corefile.split_once(BEGIN).and_then(|(before, rest)| Some([before, rest.split_once(END)?.1]));
-    parts.map_or_else(|| corefile.to_owned(), |parts| parts.concat())
+/// Returns a ConfigMap in kube-system, or null.
+async fn read_config_map(cluster: &Cluster, name: &str) -> Result<Value, Error> {
+    let found = KubeObject::named("v1", "ConfigMap", "kube-system", name).find_in(cluster).await?;
+    Ok(found.map_or(Value::Null, |found| found.json))
+}
+
+/// Reports whether a configuration of Signpost has `zone`, which has no final dot.
+fn has_zone(config: &Value, zone: &str) -> bool {
+    let mut names = YamlList::ZONES.entries(config).iter().filter_map(|entry| entry["name"].as_str());
+    names.any(|name| name.trim_end_matches('.').eq_ignore_ascii_case(zone))
+}
+
+/// Returns the port of the block for the root zone, such as 8053 in `dns://.:8053 {`. Not all distributions use port 53.
+fn listening_port(corefile: &str) -> u16 {
+    for word in corefile.split([' ', '\n', '{']) {
+        let without_scheme = word.rsplit('/').next().unwrap_or(word);
+        if let Some(port) = without_scheme.strip_prefix(".:").and_then(|port| port.parse().ok()) {
+            return port;
+        }
+    }
+    53
+}
+
+/// Returns the server block that forwards `zones` to `address`, between its two marker lines.
+fn signpost_block(zones: &[String], port: u16, address: &str) -> String {
+    let names: String = zones.iter().map(|zone| format!("{zone}:{port} ")).collect();
+    format!("{BEGIN}{names}{{\n    errors\n    cache 30\n    forward . {address}\n}}\n{END}")
+}
+
+fn without_signpost_block(corefile: &str) -> String {
+    if let Some((before, rest)) = corefile.split_once(BEGIN)
+        && let Some((_, after)) = rest.split_once(END)
+    {
+        return format!("{before}{after}");
+    }
+    corefile.to_owned()
 }
 
 #[cfg(test)]
@@ -100,25 +207,28 @@ mod tests {
         ["fed.example.com".to_owned()]
     }
 
-    fn coredns(corefile: &str) -> ClusterDns {
-        ClusterDns { coredns: json!({"data": {"Corefile": corefile}}), ..ClusterDns::default() }
+    fn dns(coredns: Value) -> ClusterDns {
+        ClusterDns { coredns, custom: Value::Null, signpost_address: Some("10.0.0.1".to_owned()) }
+    }
+
+    fn with_corefile(corefile: &str) -> ClusterDns {
+        dns(json!({"data": {"Corefile": corefile}}))
     }
 
     #[test]
     fn the_block_has_the_port_of_the_server_and_can_be_removed() {
-        let before = coredns("dns://.:8053 {\n}\nsub.fed.example.com:8053 {\n}\n");
-        let after =
-            ClusterDns { coredns: before.patch(&zones(), "10.0.0.1").unwrap().unwrap().1, ..ClusterDns::default() };
+        let before = with_corefile("dns://.:8053 {\n}\nsub.fed.example.com:8053 {\n}\n");
+        let after = dns(before.change_for(&zones()).unwrap().unwrap().patch);
         assert!(after.coredns.to_string().contains("\\nfed.example.com:8053 {"), "{}", after.coredns);
-        assert_eq!(after.patch(&zones(), "10.0.0.1"), Ok(None));
-        assert_eq!(after.patch(&[], ""), Ok(Some(("coredns", before.coredns))));
+        assert_eq!(after.change_for(&zones()), Ok(None));
+        assert_eq!(after.change_for(&[]), Ok(Some(CorefileChange { config_map: COREDNS, patch: before.coredns })));
     }
 
     #[test]
     fn zones_of_the_user_stay() {
         for corefile in ["fed.example.com:53 {", "a, dns://FED.example.com. {"] {
-            assert!(coredns(corefile).patch(&zones(), "10.0.0.1").is_err(), "{corefile}");
-            assert_eq!(coredns(corefile).patch(&[], ""), Ok(None));
+            assert!(with_corefile(corefile).change_for(&zones()).is_err(), "{corefile}");
+            assert_eq!(with_corefile(corefile).change_for(&[]), Ok(None));
         }
     }
 }

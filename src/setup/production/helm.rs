@@ -2,13 +2,15 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::file::ProductionFile;
 use crate::config::shell_word;
-use crate::setup::Cluster;
 use crate::setup::accounts::NAMESPACE;
+use crate::setup::cluster::Cluster;
+use crate::setup::error::{ClusterProblem, Error, FileError};
+use crate::setup::options::HelmOptions;
 
 macro_rules! chart_files {
     ($($name:literal),* $(,)?) => {
@@ -39,72 +41,95 @@ const CHART: &[(&str, &str)] = chart_files![
     "values.yaml",
 ];
 
+/// Builder of the Helm commands of one plan.
 pub struct Helm {
     /// Directory for the chart.
-    chart: PathBuf,
+    pub chart: PathBuf,
+    /// True if the user runs the commands (`--print`).
     pub only_prints: bool,
+}
+
+/// Call of `helm upgrade --install` for one cluster.
+pub struct HelmCommand {
+    /// Complete command, quoted for a shell.
+    line: String,
+    /// Phrase that the user sees while the command runs.
+    activity: &'static str,
+    /// File for Helm's error messages.
+    log: PathBuf,
+    only_prints: bool,
 }
 
 impl Helm {
     /// Checks that Helm is installed, if it is needed.
-    pub fn new(chart: PathBuf, only_prints: bool) -> Result<Helm, String> {
-        if !only_prints && let Err(error) = Command::new("helm").arg("version").output() {
-            return Err(format!("cannot run helm ({error}): install it, or use --print"));
+    pub fn new(chart: PathBuf, options: HelmOptions) -> Result<Helm, Error> {
+        if !options.print {
+            Command::new("helm").arg("version").output().map_err(Error::HelmNotStarted)?;
         }
-        Ok(Helm { chart, only_prints })
+        Ok(Helm { chart, only_prints: options.print })
     }
 
-    /// Replaces the chart, which another version of the program may have written.
-    pub fn write_chart(&self) -> Result<(), String> {
-        let write = || {
-            if self.chart.exists() {
-                fs::remove_dir_all(&self.chart)?;
-            }
-            ["monitoring", "templates"].iter().try_for_each(|name| fs::create_dir_all(self.chart.join(name)))?;
-            CHART.iter().try_for_each(|(name, text)| fs::write(self.chart.join(name), text))
-        };
-        write().map_err(|error| format!("{}: cannot be written: {error}", self.chart.display()))
+    /// Returns the command that installs only the Services, so that a new cluster gets its addresses.
+    pub fn create_services(&self, file: &ProductionFile, cluster: &Cluster) -> HelmCommand {
+        self.command(file, cluster, "--set chart.servicesOnly=true", "creating the load balancers")
     }
 
-    /// Installs or updates the release of a cluster, and waits for its pods. With `only_prints`, it prints the command.
-    pub fn upgrade(&self, file: &ProductionFile, cluster: &Cluster, services_only: bool) -> Result<(), String> {
-        let name = &cluster.choice.name;
-        let context = cluster.choice.options("--kube-context");
-        let [chart, values] = [&self.chart, &file.path].map(|path| shell_word(path.display()));
-        let (option, task) = match services_only {
-            true => ("--set chart.servicesOnly=true", "creating the load balancers"),
-            false => ("--wait", "applying the file, and waiting for the pods"),
-        };
-        let mut arguments = format!(
-            "{context} upgrade --install signpost {chart} --namespace {NAMESPACE} --values {values} --set-string cluster={name} {option}"
+    /// Returns the command that installs or updates the whole release, and waits for its pods.
+    pub fn upgrade(&self, file: &ProductionFile, cluster: &Cluster) -> HelmCommand {
+        self.command(file, cluster, "--wait", "applying the file, and waiting for the pods")
+    }
+
+    fn command(&self, file: &ProductionFile, cluster: &Cluster, option: &str, activity: &'static str) -> HelmCommand {
+        let helm = cluster.choice.helm();
+        let name = cluster.name();
+        let chart = shell_word(self.chart.display());
+        let values = shell_word(file.path.display());
+        let mut line = format!(
+            "{helm} upgrade --install signpost {chart} --namespace {NAMESPACE} --values {values} \
+             --set-string cluster={name} {option}"
         );
         for (key, path) in file.named_files() {
-            let value = format!("chart.files.{}={}", key.replace('.', "\\."), path.display());
-            arguments += &format!(" --set-file {}", shell_word(value));
+            // Helm takes a plain dot as the start of a nested key.
+            let assignment = format!("chart.files.{}={}", key.replace('.', "\\."), path.display());
+            line += &format!(" --set-file {}", shell_word(assignment));
         }
+        HelmCommand { line, activity, log: self.chart.with_file_name("helm.log"), only_prints: self.only_prints }
+    }
+}
+
+impl HelmCommand {
+    pub fn run_or_print(&self, cluster: &Cluster) -> Result<(), Error> {
         if self.only_prints {
-            return writeln!(io::stdout(), "\nhelm {arguments}").map_err(|error| error.to_string());
+            return writeln!(io::stdout(), "\n{}", self.line).map_err(Error::Output);
         }
-        eprintln!("{name}: {task}");
-        // After Ctrl-C, a closed pipe would kill Helm before it has unlocked the release.
-        let log = self.chart.with_file_name("helm.log");
-        let mut helm = Command::new("helm");
-        helm.args(shlex::split(&arguments).unwrap_or_default()).stdout(Stdio::null());
-        let status = fs::File::create(&log).and_then(|file| helm.stderr(file).status());
-        if status.map_err(|error| format!("cannot run helm: {error}"))?.success() {
+        eprintln!("{}: {}", cluster.name(), self.activity);
+        // The messages go to a file. After Ctrl-C, a closed pipe would kill Helm before it has unlocked the release.
+        let log = fs::File::create(&self.log).map_err(|cause| FileError::Write { path: self.log.clone(), cause })?;
+        let words = shlex::split(&self.line).expect("all words of the line are quoted");
+        let status = Command::new(&words[0]).args(&words[1..]).stdout(Stdio::null()).stderr(log).status();
+        if status.map_err(Error::HelmNotStarted)?.success() {
             return Ok(());
         }
-        let error = fs::read_to_string(&log).unwrap_or_default();
-        let kubectl = cluster.choice.options("--context");
-        let advice = if error.contains("another operation") {
-            format!("\nif Helm was killed, run `helm {context} --namespace {NAMESPACE} rollback signpost`")
-        } else if error.contains("deadline exceeded") || error.contains("timed out") {
-            format!("\nsee `kubectl {kubectl} --namespace {NAMESPACE} describe pods,services`")
-        } else {
-            String::new()
-        };
-        Err(cluster.error(format_args!("helm: {}{advice}", error.trim())))
+        Err(cluster.error(ClusterProblem::HelmFailed {
+            log: fs::read_to_string(&self.log).unwrap_or_default().trim().to_owned(),
+            helm: cluster.choice.helm(),
+            kubectl: cluster.choice.kubectl(),
+        }))
     }
+}
+
+/// Replaces the chart in `directory`, which another version of the program may have written.
+pub fn write_chart(directory: &Path) -> io::Result<()> {
+    if directory.exists() {
+        fs::remove_dir_all(directory)?;
+    }
+    for subdirectory in ["monitoring", "templates"] {
+        fs::create_dir_all(directory.join(subdirectory))?;
+    }
+    for (name, text) in CHART {
+        fs::write(directory.join(name), text)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -114,7 +139,7 @@ mod tests {
     #[test]
     fn the_program_has_the_whole_chart() {
         let directory = tempfile::tempdir().unwrap();
-        Helm::new(directory.path().into(), true).unwrap().write_chart().unwrap();
+        write_chart(directory.path()).unwrap();
         let source = signpost_testkit::repository().join("config/helm/signpost");
         let output = Command::new("diff").args(["-r", "-x", ".*"]).args([directory.path(), &source]).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));

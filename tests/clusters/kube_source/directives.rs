@@ -51,7 +51,11 @@ fn directives_apply_at_all_instances() {
     expect_everywhere(&instances, "a whole cluster drained", &INGRESS[1..]);
     // A directive ends with its ConfigMap.
     clusters[0].kubectl(&["-n", "signpost", "delete", "configmap", "directive"]);
-    run(&instances, &["undrain", "cluster-2/steered/cart"]);
+    // The operator may not read ConfigMaps, so the kind of the directive comes from the server.
+    let operator = clusters[1].kubeconfig_for(User::Unprivileged).display().to_string();
+    let refused = instances[0].run_command(&["undrain", "cluster-2/steered/cart", "--kubeconfig", &operator]);
+    assert!(refused.as_ref().is_err_and(|error| error.contains("use `signpost force-up --undo`")), "{refused:?}");
+    run(&instances, &["force-up", "cluster-2/steered/cart", "--undo"]);
     expect_everywhere(&instances, "without directives again", &INGRESS);
     // A directive ends at its time.
     run(&instances, &["drain", "cluster-3", "--until", "8s"]);

@@ -1,13 +1,14 @@
-//! The operator changes the file, adds a third cluster and removes it again.
+//! The operator runs the README's trial, installs Signpost, changes the file, adds a third cluster and removes it again.
 
 use signpost_testkit::signpost::program;
 use signpost_testkit::{check_equal, wait_for};
 
-use super::{CLIENT_NETWORKS, DEADLINE, World, corefile, documented_commands, monitoring};
+use super::{CLIENT_NETWORKS, DEADLINE, World, corefile, documented_commands, monitoring, readme};
 
 #[test]
 fn the_file_changes_and_a_cluster_joins_and_leaves_without_new_pods() {
     let world = World::start(3);
+    readme::run_trial(&world);
     let berlin = &world.nodes[0];
     monitoring::install_prometheus(berlin);
     let original_corefile = corefile(&world.nodes[2]);
@@ -40,8 +41,10 @@ fn make_mistakes(world: &World) {
     ] {
         world.assert_prints(&format!("sed -i '{edit}' signpost.yaml; {apply} || git checkout -q signpost.yaml"), error);
     }
-    world.assert_prints("! signpost init --context berlin=oregon", "this is the cluster oregon");
-    world.assert_prints("! signpost init --context berlin=tokyo", "the key of berlin is not in a Secret");
+    world.assert_prints("! signpost apply --context berlin=oregon", "this is the cluster oregon");
+    world.assert_prints("! signpost apply --context berlin=tokyo", "the key of berlin is not in a Secret");
+    world.assert_prints("! signpost apply --context tokyo", "add it with `signpost init --context tokyo=tokyo`");
+    world.assert_prints("! signpost init", "run `signpost apply`");
     world.run("diff -r signpost-credentials/keys ~/first/keys");
 }
 
@@ -54,14 +57,14 @@ fn change_the_file(world: &World) {
     world.wait_for_answer(&world.nodes[0], "10.9.0.0/24", &world.nodes[1]);
     let dig = world.name_server(&world.nodes[0]);
     wait_for("the second key", DEADLINE, || check_equal(dig.query("fed.example.com", "DNSKEY")?.answer.len(), 2));
-    let outdated = "cp ~/first/keys/* signpost-credentials/keys; signpost init || rm -r signpost-credentials/keys";
+    let outdated = "cp ~/first/keys/* signpost-credentials/keys; signpost apply || rm -r signpost-credentials/keys";
     world.assert_prints(outdated, "has neither the keys in berlin");
 }
 
 fn remove_tokyo(world: &World, original_corefile: &str) {
     let [first, uninstall, second] = documented_commands("Remove a cluster");
     // The program gets no confirmation here.
-    let outdated = format!("git show :signpost.yaml >old.yaml; ! '{}' init --config old.yaml", program());
+    let outdated = format!("git show :signpost.yaml >old.yaml; ! '{}' apply --config old.yaml", program());
     world.assert_prints(&outdated, "STOP SERVING tokyo");
     world.assert_prints(first, uninstall);
     for node in &world.nodes {
@@ -79,7 +82,7 @@ fn remove_tokyo(world: &World, original_corefile: &str) {
 fn update_the_survivor(world: &World) {
     // The load balancers of berlin keep working, so only the new weight can move its clients.
     world.nodes[0].run("iptables --insert INPUT -p tcp --dport 6443 -j REJECT --reject-with tcp-reset");
-    let edit = "sed -i 's/^    region: europe.*/&\\n    weight: 0/' signpost.yaml; ! signpost init";
+    let edit = "sed -i 's/^    region: europe.*/&\\n    weight: 0/' signpost.yaml; ! signpost apply";
     world.assert_prints(edit, "berlin is not updated");
     let oregon = &world.nodes[1];
     world.wait_for_answer(oregon, CLIENT_NETWORKS[0].0, oregon);

@@ -1,4 +1,4 @@
-//! Steps of the README and of the sections on `signpost init` and the shell in `docs/setup.md`.
+//! Steps of the README and of the sections on `signpost init --local` and the shell in `docs/setup.md`.
 
 use signpost_testkit::helper_process::start_backend;
 
@@ -14,23 +14,12 @@ const LOAD_BALANCERS: [(&str, u16); 4] =
     [(INGRESS[0], 2379), (INGRESS[1], 2379), (GATEWAYS[0], 443), (GATEWAYS[1], 443)];
 
 pub const README: &[Step] = &[
-    Step::command("signpost init --local --zone fed.example.com --context berlin --context oregon")
+    Step::command("signpost serve --zone fed.example.com --hosts example.com --context berlin --context oregon")
         .prepare(|w| (0..LOAD_BALANCERS.len()).try_for_each(|number| start_load_balancer(w, number)))
-        .check_output(|w, output| {
-            contains(output, "oregon is in the region us-west1.")?;
-            // The credentials are private.
-            let files = "stat --format %a signpost-credentials signpost-credentials/*.kubeconfig";
-            contains(&w.machine().run(files)?, "700\n600\n600\n")
-        }),
-    Step::command("signpost serve").check_output(|w, _| {
         // An address that no probe has ever reached would stay in the answers.
-        w.wait_for_output("signpost status", "4 up").map(drop)
-    }),
-    // The page has this command twice: after the failure in Oregon, and during the drain of Berlin.
+        .check_output(|w, _| w.wait_for_output("signpost status", "4 up").map(drop)),
+    Step::command("signpost explain cart.shop").check_output(|_, output| contains(output, INGRESS[1])),
     Step::command("dig +noall +answer -p 8053 @127.0.0.1 shop.example.com").prepare(|w| {
-        if w.machine().run("signpost status")?.contains("drained") {
-            return Ok(());
-        }
         w.load_balancers.pop();
         w.check_answer(LISTENER, SHOP, &GATEWAYS[..1])
     }),
@@ -42,20 +31,32 @@ pub const README: &[Step] = &[
             w.check_answer(LISTENER, SHOP, &GATEWAYS)
         },
     ),
-    Step::command("signpost undrain berlin").check_output(|w, _| check_both_clusters(w)),
 ];
 
 pub const INIT: &[Step] = &[
+    Step::command("signpost init --local --zone fed.example.com --context berlin --context oregon").check_output(
+        |w, output| {
+            contains(output, "oregon is in the region us-west1.")?;
+            // The credentials are private.
+            let files = "stat --format %a signpost-credentials signpost-credentials/*.kubeconfig";
+            contains(&w.machine().run(files)?, "700\n600\n600\n")?;
+            w.serve("signpost serve")?;
+            check_both_clusters(w)
+        },
+    ),
+    Step::command("signpost drain berlin --until 1h")
+        .check_output(|w, _| w.check_answer(LISTENER, SHOP, &GATEWAYS[1..])),
+    Step::command("signpost undrain berlin").check_output(|w, _| check_both_clusters(w)),
     Step::example("nameServers:", |w, example| {
         w.write_config_with(CONFIG, example)?;
         contains(&w.machine().run("signpost status")?, "signpost.yaml is newer than the running configuration")
     }),
-    Step::command("signpost init --remove --context oregon").check_output(|w, _| {
+    Step::command("signpost remove --context oregon").check_output(|w, _| {
         w.machine().run("signpost reload")?;
         w.check_answer(LISTENER, CART, &INGRESS[..1])
     }),
     Step::command("signpost reload").check_output(|w, _| check_both_clusters(w)),
-    Step::command("signpost init --remove").prepare(Walkthrough::stop_server).check_output(|w, output| {
+    Step::command("signpost remove").prepare(Walkthrough::stop_server).check_output(|w, output| {
         contains(output, "signpost.yaml stays, because you have edited it.")?;
         w.load_balancers.clear();
         for (address, _) in LOAD_BALANCERS {
@@ -63,13 +64,10 @@ pub const INIT: &[Step] = &[
         }
         w.machine().run("rm signpost.yaml && ! ls -d signpost-*").map(drop)
     }),
-    Step::command("signpost serve --zone fed.example.com --hosts example.com --context berlin --context oregon")
-        .check_output(|w, _| check_both_clusters(w)),
-    Step::command("signpost explain cart.shop").check_output(|_, output| contains(output, INGRESS[1])),
     Step::command("source <(signpost completions bash)")
         .run_as("source <(signpost completions bash) && complete -p signpost"),
     Step::command("signpost man ~/.local/share/man/man1")
-        .check_output(|w, _| contains(&w.machine().read("/root/.local/share/man/man1/signpost-init.1"), "remove")),
+        .check_output(|w, _| contains(&w.machine().read("/root/.local/share/man/man1/signpost-init.1"), "dnssec")),
     Step::command("signpost schema >signpost.schema.json")
         .check_output(|w, _| w.machine().run("cmp signpost.schema.json config/schema.json").map(drop)),
 ];
