@@ -134,8 +134,8 @@ impl Planner {
         Ok(())
     }
 
-    /// Plans the objects that an account lacks, and its kubeconfig. If the token's Secret is missing, `recorded` gets a new
-    /// name for it.
+    /// Plans the objects that an account lacks, and its kubeconfig. Deleting a token's Secret revokes the token.
+    /// If the Secret is missing, `recorded` gets a new name for it, because the old name would make the old token valid again.
     async fn add_account(
         &mut self,
         cluster: &Rc<Cluster>,
@@ -149,7 +149,7 @@ impl Planner {
         if !has_token {
             recorded.token_secret = account.new_secret_name()?;
             // After an interruption, a kubeconfig with the revoked token would look complete to the next run.
-            self.plan.add(Step::SaveProgress(FileChange::Discard(file.clone())));
+            self.plan.add(Step::ChangeFileUnlisted(FileChange::Discard(file.clone())));
         }
 
         let missing = self.missing_objects(cluster, accounts::manifests(account, &recorded.token_secret)).await?;
@@ -195,7 +195,8 @@ impl Planner {
         Ok(missing)
     }
 
-    /// Puts the record and the DNSSEC keys before the steps in the clusters, and the configuration file after them.
+    /// Completes the plan. The setup's [`Record`] and the DNSSEC keys are written before the steps in the clusters, so that a
+    /// later run can continue or undo an interrupted one. The configuration file is written last.
     fn finish(mut self) -> Result<Plan, Error> {
         let first_steps = [
             Step::CreateDirectory(self.paths.credentials.clone()),

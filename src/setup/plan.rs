@@ -29,7 +29,7 @@ pub(super) struct Progress {
     /// Clusters whose remaining steps are omitted.
     pub skipped: Vec<SkippedCluster>,
     /// True if a zone cannot be forwarded until the user has run the printed Helm commands.
-    pub needs_pods: bool,
+    pub awaits_helm: bool,
 }
 
 /// Last lines of a successful command, which tell the user what to do next. `config` is the configuration file.
@@ -70,7 +70,7 @@ impl Plan {
 
     /// Carries out the steps. Returns the text that tells the user what to do next.
     pub async fn carry_out(self) -> Result<String, Error> {
-        let mut progress = Progress { skipped: self.skipped, needs_pods: false };
+        let mut progress = Progress { skipped: self.skipped, awaits_helm: false };
         for step in self.steps {
             if !step.cluster().is_some_and(|cluster| progress.has_skipped(cluster.name())) {
                 step.carry_out(&mut progress).await?;
@@ -79,7 +79,7 @@ impl Plan {
         if !progress.skipped.is_empty() {
             return Err(Error::Skipped(progress.skipped));
         }
-        if progress.needs_pods {
+        if progress.awaits_helm {
             return Conclusion::StartPods.text();
         }
         self.conclusion.map_or(Ok(String::new()), Conclusion::text)

@@ -147,8 +147,8 @@ pub(super) async fn plan_removal(paths: Paths, contexts: &ContextSelection, helm
     } else if !leaving.is_empty() {
         planner.plan.conclusion = Some(Conclusion::ReleasesRemoved { config: planner.paths.config.clone() });
     }
-    let needs_pods = matches!(planner.plan.conclusion, Some(Conclusion::StartPods));
-    if !uninstall_commands.is_empty() && !needs_pods {
+    let awaits_helm = matches!(planner.plan.conclusion, Some(Conclusion::StartPods));
+    if !uninstall_commands.is_empty() && !awaits_helm {
         planner.plan.conclusion = Some(Conclusion::Uninstall { commands: uninstall_commands });
     }
     Ok(planner.plan)
@@ -197,7 +197,8 @@ impl Planner {
         Ok(sites)
     }
 
-    /// Reads clusters as [`read_sites`](Self::read_sites) does, but a new cluster counts as a failure.
+    /// Reads clusters as [`read_sites`](Self::read_sites) does, but only those that the configuration file lists as
+    /// peers. Any other one is not installed yet: it is skipped, or is an error if it is `required`.
     async fn read_installed_sites(
         &mut self,
         contexts: Vec<ContextChoice>,
@@ -290,8 +291,8 @@ impl Planner {
         self.plan.add(Step::CreateDirectory(self.paths.credentials.clone()));
         self.plan.add(Step::CreateDirectory(self.paths.state.clone()));
         let contexts = serde_json::to_string_pretty(&self.contexts).expect("the paths of options are UTF-8") + "\n";
-        self.plan.add(Step::SaveProgress(FileChange::to_content(self.paths.contexts(), Some(contexts))?));
-        self.plan.add(Step::SaveProgress(self.file.take_edits()));
+        self.plan.add(Step::ChangeFileUnlisted(FileChange::to_content(self.paths.contexts(), Some(contexts))?));
+        self.plan.add(Step::ChangeFileUnlisted(self.file.take_edits()));
         self.plan.add(Step::WriteZoneKeys(missing_keys));
         self.plan.add(Step::WriteChart(self.helm.chart.clone()));
         Ok(keys)

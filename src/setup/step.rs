@@ -21,7 +21,7 @@ pub(super) enum Step {
     DeleteUnusedDirectory(PathBuf),
     ChangeFile(FileChange),
     /// Changes a file so that a later run can continue after an interruption. The plan does not list this change.
-    SaveProgress(FileChange),
+    ChangeFileUnlisted(FileChange),
     WriteZoneKeys(Vec<ZoneKey>),
     /// Writes the chart that this program contains into a directory.
     WriteChart(PathBuf),
@@ -74,7 +74,7 @@ impl Step {
             Step::InCluster(_, step) => step.describe(),
             Step::CreateDirectory(_)
             | Step::DeleteUnusedDirectory(_)
-            | Step::SaveProgress(_)
+            | Step::ChangeFileUnlisted(_)
             | Step::WriteChart(_)
             | Step::CheckConfig(_) => Vec::new(),
         }
@@ -86,7 +86,7 @@ impl Step {
                 create_private_directory(&path).map_err(|cause| FileError::Write { path, cause })?;
             }
             Step::DeleteUnusedDirectory(path) => files::delete_unused_directory(&path),
-            Step::ChangeFile(change) | Step::SaveProgress(change) => change.carry_out()?,
+            Step::ChangeFile(change) | Step::ChangeFileUnlisted(change) => change.carry_out()?,
             Step::WriteZoneKeys(keys) => {
                 for key in keys {
                     key.write()?;

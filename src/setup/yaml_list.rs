@@ -56,7 +56,7 @@ impl YamlList {
         };
         let indented = indent(entry, width);
         lines.splice(block.end..block.end, indented.lines());
-        self.join_if_equal(&lines, &expected)
+        self.join_if_parsed_as(&lines, &expected)
     }
 
     /// Returns `text` without the entry `name`, if this list has one. Returns `None` if the list cannot be edited.
@@ -73,10 +73,10 @@ impl YamlList {
         let entry_starts: Vec<usize> = block.clone().filter(|number| indentation(lines[*number]) == width).collect();
         let first = *entry_starts.get(position)?;
         let next_entry = entry_starts.get(position + 1).copied().unwrap_or(block.end);
-        // Comments before the next entry belong to that entry.
+        // Comments and empty lines have no indentation. Those before the next entry belong to that entry.
         let last = (first..next_entry).rfind(|number| indentation(lines[*number]).is_some())?;
         lines.drain(first..=last);
-        self.join_if_equal(&lines, &expected)
+        self.join_if_parsed_as(&lines, &expected)
     }
 
     fn parse(self, text: &str) -> Option<Content> {
@@ -86,7 +86,7 @@ impl YamlList {
     }
 
     /// Joins the edited lines. Returns `None` unless they parse to the `expected` content.
-    fn join_if_equal(self, lines: &[&str], expected: &Content) -> Option<String> {
+    fn join_if_parsed_as(self, lines: &[&str], expected: &Content) -> Option<String> {
         let text = lines.join("\n") + "\n";
         (self.parse(&text)? == *expected).then_some(text)
     }

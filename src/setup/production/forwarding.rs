@@ -77,19 +77,27 @@ impl Forwarding {
         }
     }
 
+    /// Changes the ConfigMap of CoreDNS. Zones are only forwarded once Signpost's release in this cluster serves them.
     pub async fn carry_out(&self, cluster: &Cluster, progress: &mut Progress) -> Result<(), Error> {
-        // The Service of a new cluster has got its address after the planning.
+        // The cluster is read again, because earlier steps may have created Signpost's Service.
         let dns = ClusterDns::read(cluster).await?;
         if !self.zones.is_empty() {
             let config = read_deployed_config(cluster).await?;
             if dns.signpost_address.is_none() || !self.zones.iter().all(|zone| has_zone(&config, zone)) {
-                progress.needs_pods = true;
+                progress.awaits_helm = true;
                 return Ok(());
             }
         }
         match dns.change_for(&self.zones) {
             Ok(Some(change)) => dns.write(cluster, change).await,
-            Ok(None) | Err(_) => Ok(()),
+            Ok(None) => Ok(()),
+            // The plan has already told the user.
+            Err(_) if self.expected.is_err() => Ok(()),
+            Err(obstacle) => {
+                let name = cluster.name();
+                eprintln!("warning: the forwarding in {name} is left to you (docs/clients.md), because {obstacle}");
+                Ok(())
+            }
         }
     }
 }
