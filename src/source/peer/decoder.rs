@@ -201,7 +201,7 @@ impl<'a> StreamDecoder<'a> {
     /// Appends the updates for the open lists.
     ///
     /// If the sender could not list a kind, the index keeps its objects of that kind. If it has none, the kind counts as
-    /// empty, so that the cluster can sync.
+    /// empty, so that the cluster can sync, unless its state is [`KindState::Failed`].
     fn finish_lists(&mut self, updates: &mut Vec<Update>) -> Result<(), LinkError> {
         let kept_services_before = self.keeps_services();
         let mut usable_lists = Vec::new();

@@ -235,7 +235,8 @@ impl HostObjects {
     }
 
     /// Records whether a Gateway is [unexposed](is_unexposed). If that changes, the host names of its routes are marked
-    /// as changed: routes of an unexposed Gateway claim no names, so each name can get another owner.
+    /// as changed. Only routes with the annotation `target` can publish names through such a Gateway, so each name can get
+    /// another owner.
     pub fn set_unexposed(&mut self, key: &GatewayKey, is_unexposed: bool) {
         let is_changed = if is_unexposed { self.unexposed.insert(key.clone()) } else { self.unexposed.remove(key) };
         if is_changed {

@@ -181,7 +181,7 @@ impl Standings {
         self.0.iter().map(|standing| (standing.cluster, standing.fitness))
     }
 
-    /// Returns the changes without their key. A cluster that takes over from a failed one is no change of its standing.
+    /// Returns the changes without their key. A cluster that takes over from a failed one gets no change of its own.
     fn changes_to<'a>(&'a self, new: &'a Standings, names: usize) -> impl Iterator<Item = ServingChange> {
         let added = new.0.iter().filter(|standing| self.get(standing.cluster).is_none());
         // If no cluster has another state, only their groups can differ.
