@@ -136,7 +136,7 @@ fn execute(
         }
         None => {
             // Operators may lack the right to read ConfigMaps. The running server knows the directive too.
-            let action = store.read_action(name).or_else(|| known_action(known.as_ref()?, name));
+            let action = store.read_action(name).or_else(|| known_action(&confirmation.ask().ok()?, name));
             check_deletable(command, action.as_deref())?;
             if !store.remove(name)? {
                 return Err(format!("there is no directive to delete{}", known.map(other_targets).unwrap_or_default()));
