@@ -84,6 +84,8 @@ pub async fn plan_removal(config: &Path, contexts: &ContextSelection, helm: Helm
         local::plan_removal(paths, contexts).await
     } else if production::has_chart_section(config) {
         production::plan_removal(paths, contexts, helm).await
+    } else if helm.print {
+        Err(UsageError::NoSetup { config: paths.config }.into())
     } else {
         local::plan_removal_of_leftovers(&paths, contexts).await
     }

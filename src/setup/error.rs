@@ -87,8 +87,8 @@ pub enum UsageError {
     #[error("{config} does not exist: create it with `signpost init`, or name another file with --config")]
     NoSetup { config: PathBuf },
     #[error(
-        "{config} is set up already: run `signpost apply` for a changed file or an upgrade, or name a new cluster with \
-         --context"
+        "{config} is set up already: run `signpost apply` for a changed file, an upgrade or an unfinished \
+         installation, or name a new cluster with --context"
     )]
     NothingToAdd { config: PathBuf },
     #[error("the cluster {name} is not installed: add it with `signpost init --context {name}={context}`")]

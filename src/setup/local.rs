@@ -87,6 +87,12 @@ pub(super) async fn plan_apply(paths: Paths, contexts: &ContextSelection) -> Res
     }
     let mut planner = Planner { paths, record, plan: Plan::default(), chosen: Vec::new(), examples: Vec::new() };
     planner.add_clusters(survey_all(chosen).await?).await?;
+    if contexts.named.is_empty()
+        && let Some(hub) = &planner.record.publish
+    {
+        let kubeconfig = contexts.absolute_kubeconfig().or_else(|| hub.choice.kubeconfig.clone());
+        planner.add_publishing(ContextChoice { kubeconfig, ..hub.choice.clone() }).await?;
+    }
     planner.finish()
 }
 

@@ -96,9 +96,12 @@ pub(super) async fn plan_init(paths: Paths, options: &InitOptions) -> Result<Pla
             .push("No cluster is new. For a changed file or an upgrade, use `signpost apply`.".to_owned());
     }
 
-    let keys = planner.begin(&Vec::from_iter(&sites))?;
+    let keys = planner.begin(&sites, &[])?;
     let needs_load_balancers = planner.add_peers(peers).await;
     if needs_load_balancers && planner.helm.only_prints {
+        // This plan lacks the step `AddPeers`, whose line otherwise announces the change of the file.
+        let config = planner.paths.config.display();
+        planner.plan.notes.push(format!("The new clusters are written to `chart.clusters` in {config}."));
         planner.plan.conclusion = Some(Conclusion::CreateLoadBalancers);
     } else {
         planner.roll_out(&sites, &[], &keys)?;
@@ -112,7 +115,7 @@ pub(super) async fn plan_apply(paths: Paths, contexts: &ContextSelection, helm: 
     let mut planner = Planner::new(paths, file, helm)?;
     let named = planner.select(contexts)?;
     let sites = planner.read_installed_sites(planner.contexts.clone(), &named).await?;
-    let keys = planner.begin(&Vec::from_iter(&sites))?;
+    let keys = planner.begin(&sites, &[])?;
     planner.roll_out(&sites, &[], &keys)?;
     Ok(planner.plan)
 }
@@ -129,7 +132,7 @@ pub(super) async fn plan_removal(paths: Paths, contexts: &ContextSelection, helm
     remaining.retain(|choice| leaving.iter().all(|site| *site.name() != choice.name));
     let staying = planner.read_installed_sites(remaining, &[]).await?;
 
-    let keys = planner.begin(&Vec::from_iter(staying.iter().chain(&leaving)))?;
+    let keys = planner.begin(&staying, &leaving)?;
     let mut uninstall_commands = Vec::new();
     for site in &leaving {
         planner.withdraw(site).await?;
@@ -269,15 +272,16 @@ impl Planner {
 
 /// Planning of the steps.
 impl Planner {
-    /// Checks all `sites` and the file, and adds the first steps of every plan: they confirm the clusters' identities, and
+    /// Checks all clusters and the file, and adds the first steps of every plan: they confirm the clusters' identities, and
     /// write the files that Helm needs. Returns the DNSSEC keys.
-    fn begin(&mut self, sites: &[&Site]) -> Result<Vec<ZoneKey>, Error> {
-        check_distinct(sites)?;
-        let keys = shared_keys::find(&self.file, sites, &self.plan.skipped)?;
+    fn begin(&mut self, staying: &[Site], leaving: &[Site]) -> Result<Vec<ZoneKey>, Error> {
+        let sites: Vec<&Site> = staying.iter().chain(leaving).collect();
+        check_distinct(&sites)?;
+        let keys = shared_keys::find(&self.file, &sites, &self.plan.skipped)?;
         let missing_keys: Vec<ZoneKey> = keys.iter().filter(|key| !key.path().exists()).cloned().collect();
         // A file without its keys or without any cluster is not valid yet. A later step checks it in any case.
         if missing_keys.is_empty()
-            && let Some(site) = sites.iter().find(|site| !site.is_new)
+            && let Some(site) = staying.iter().find(|site| !site.is_new)
         {
             check_for_pods(&self.paths.config, site.name().as_str()).map_err(Error::InvalidConfig)?;
         }

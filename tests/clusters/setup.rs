@@ -368,6 +368,10 @@ fn init_prepares_publishing_and_its_removal_keeps_the_names() {
     assert!(printed.contains("create Role signpost-publish") && printed.ends_with("  signpost publish\n"), "{printed}");
     assert!(user.run(&init).is_ok_and(|printed| printed.starts_with("Nothing to change.")));
     user.assert_error("init --publish berlin", "this directory publishes to another cluster");
+    // The token for publishing is replaced like those for reading.
+    clusters[1].kubectl(&["-n", "signpost", "delete", "secrets", "--all"]);
+    let repair = user.run("apply --yes").unwrap_or_else(|error| panic!("{error}"));
+    assert!(repair.contains("create Secret signpost-publish-token-"), "{repair}");
     let objects = user.run(&dry_run["signpost ".len()..]).unwrap_or_else(|error| panic!("{error}"));
     assert!(objects.contains("name: cart.shop.fed.example.com"), "{objects}");
 

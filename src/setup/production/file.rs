@@ -172,9 +172,11 @@ impl ProductionFile {
 
     /// Returns the name of a cluster's entry in `nameServers`. `addresses` are those of its public load balancer.
     pub fn find_name_server(&self, cluster: &Label, addresses: &[String]) -> Option<String> {
-        let mut candidates = vec![self.name_server_name(cluster)];
-        candidates.extend_from_slice(addresses);
-        candidates.into_iter().find(|name| self.entry(YamlList::NAME_SERVERS, name).is_some())
+        // The rest of the name is the zone that was first in the file when the cluster was added.
+        let first_label = format!("ns-{cluster}.");
+        let servers = YamlList::NAME_SERVERS.entries(&self.content);
+        let mut names = servers.iter().filter_map(|server| server["name"].as_str().map(str::to_owned));
+        names.find(|name| name.starts_with(&first_label) || addresses.contains(name))
     }
 
     /// Reports whether an entry in `nameServers` is not named after a cluster, such as the host name of a load balancer.
@@ -358,5 +360,9 @@ mod tests {
             file.remove(YamlList::CLUSTERS, name.as_str()).unwrap();
         }
         assert_eq!(file.text, first);
+
+        file.add(YamlList::NAME_SERVERS, "- {name: ns-tokyo.former.example, addresses: [192.0.2.1]}\n").unwrap();
+        let server = file.find_name_server(&Label::parse("tokyo").unwrap(), &[]);
+        assert_eq!(server.as_deref(), Some("ns-tokyo.former.example"));
     }
 }
