@@ -183,7 +183,7 @@ struct CandidateRecords<'a, 's> {
 
 impl<'a> CandidateRecords<'a, '_> {
     /// Calls `visit` for each record of one port that `sample` includes. Returns false if no more records are wanted.
-    #[inline]
+    #[inline(always)]
     fn visit_port(
         &self,
         host: Option<Host<'a>>,
