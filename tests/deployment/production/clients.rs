@@ -22,6 +22,7 @@ pub enum Client<'w> {
 pub struct Request {
     /// Value of [`uptime`] before the lookup.
     pub start: Duration,
+    pub duration: Duration,
     /// Name of the cluster that has responded, or the error message.
     pub result: Result<String, String>,
 }
@@ -68,24 +69,28 @@ impl Request {
 }
 
 /// Returns a script for busybox. Its wget tries only the first address and repeats nothing, so it hides no failure. A
-/// request that hangs does not delay the next ones.
+/// request that hangs does not delay the next ones. The error of a request has "Connecting to" if the lookup has succeeded.
 fn script() -> String {
     format!(
         "request() {{
             read -r start _ </proc/uptime
-            page=$({{ timeout 5 wget -q -Y off -O - http://{CART}; }} 2>&1) && result=served || result=failed
-            echo $start $result $page
+            messages=wget.$start
+            page=$({{ timeout 5 wget -Y off -O - http://{CART}; }} 2>$messages) && result=served || result=failed
+            read -r end _ </proc/uptime
+            [ $result = served ] || page=$(cat $messages)
+            echo $start $end $result $page
         }}
         for _ in $(seq 10000); do request & sleep 0.2; done"
     )
 }
 
 fn parse_request(line: &str) -> Request {
-    let mut fields = line.splitn(3, ' ');
+    let mut fields = line.splitn(4, ' ');
     let start = parse_seconds(fields.next().unwrap_or_default());
+    let end = parse_seconds(fields.next().unwrap_or_default());
     let is_served = fields.next() == Some("served");
     let text = fields.next().unwrap_or_default().to_owned();
-    Request { start, result: if is_served { Ok(text) } else { Err(text) } }
+    Request { start, duration: end - start, result: if is_served { Ok(text) } else { Err(text) } }
 }
 
 fn parse_seconds(text: &str) -> Duration {

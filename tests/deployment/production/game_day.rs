@@ -20,6 +20,8 @@ const TTL_ROUNDING: Duration = Duration::from_secs(1);
 /// Time for which all requests must reach the expected cluster before the next event. It is longer than the TTL
 /// and than the timeout of a request.
 const STEADY: Duration = Duration::from_secs(8);
+/// Duration above which a request is listed in the message of a failure.
+const SLOW: Duration = Duration::from_millis(500);
 
 /// Expectations for the clients of [`Users`] while both clusters serve.
 const AT_HOME: [Expect; 3] = [NoFailure("berlin"), NoFailure("oregon"), NoFailure("oregon")];
@@ -137,7 +139,9 @@ impl Users<'_> {
             );
             let violations: Vec<&Request> =
                 requests.iter().filter(|request| !expected.allows(request, event_time)).collect();
-            assert!(violations.is_empty(), "{context}, at {event_time:?}: {violations:#?}");
+            // Slow neighbours tell a stalled server from a single lost packet.
+            let slow: Vec<&Request> = requests.iter().filter(|request| request.duration > SLOW).collect();
+            assert!(violations.is_empty(), "{context}, at {event_time:?}: {violations:#?}\nslow requests: {slow:#?}");
             all_failed += failed.len();
         }
         all_failed
