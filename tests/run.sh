@@ -134,11 +134,13 @@ report() {
     return 1
 }
 
-# Prints the last 150 lines of each failed test without backtraces, or of the whole log if it has no such test.
+# Prints the last 150 lines of each failed test without backtraces, or of the whole log if it has no such test. Tests on real
+# nodes print long logs after their panic, so 40 lines from the first panic are also printed.
 print_end_of_failures() {
     awk '
         function print_lines() {
-            for (n = (count > 150 ? count - 150 : 0); n < count; n++) print lines[n]
+            for (panic = 0; panic < count && lines[panic] !~ / panicked at /; panic++);
+            for (n = 0; n < count; n++) if (n >= count - 150 || (n >= panic && n < panic + 40)) print lines[n]
             count = 0
         }
         /^---- .* stdout ----$/ { if (tests++) print_lines(); count = 0; trace = 0; print ""; print; next }
