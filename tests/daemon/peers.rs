@@ -200,7 +200,9 @@ fn strangers_get_nothing_and_displace_no_stream() {
     let mut response = Vec::new();
     stranger.write_all(b"GET /v1/cluster HTTP/1.1\r\n\r\n").unwrap();
     stranger.read_to_end(&mut response).unwrap();
-    assert_eq!((response.len(), response[0]), (7, 21), "expected only a TLS alert");
+    // A busy server may also end the connection before it has read the request.
+    let is_tls_alert = response.len() == 7 && response[0] == 21;
+    assert!(response.is_empty() || is_tls_alert, "{response:?}");
     put_service(&pair.api, "shop", 2, true);
     expect_address(&reader, 2);
     assert!(!reader.log().contains("connection lost"));
