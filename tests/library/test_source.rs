@@ -199,14 +199,14 @@ impl TestSource {
     /// state that never existed.
     pub async fn wait_until(&mut self, state: &str, condition: impl Fn(&TestSource) -> bool) {
         let end = tokio::time::Instant::now() + TIMEOUT;
-        let mut tick = tokio::time::interval(Duration::from_millis(5));
         while !condition(self) {
             tokio::select! {
                 message = self.updates.recv() => {
                     let (_, update) = message.unwrap_or_else(|| panic!("the source ended while waiting for {state}"));
                     self.apply(update);
                 }
-                _ = tick.tick() => {}
+                // The source runs on this thread. An interval would leave it no time if the condition is slow.
+                () = tokio::time::sleep(Duration::from_millis(5)) => {}
                 () = tokio::time::sleep_until(end) => {
                     let errors: Vec<_> = ErrorReason::ALL.iter().map(|&r| (r, self.status.errors(r))).filter(|e| e.1 > 0).collect();
                     panic!("timeout after {TIMEOUT:?}: {state}\nobjects {:#?}\nerrors {errors:?}\nrequests {:#?}", self.objects, self.api.requests())
