@@ -63,6 +63,7 @@ fn requests_fail_only_until_a_failure_is_detected_and_the_ttl_ends() {
     assert!(failed > 0, "the clients do not notice failures");
     oregon.reconnect();
     users.observe("oregon returns", AT_HOME);
+    forget_unanswered_connections(oregon);
 
     let [status, explain, drain, undrain, history] = documented_commands("Operate");
     world.assert_prints(drain, "using the pod");
@@ -95,6 +96,13 @@ fn install_and_delegate(world: &World) {
 /// Kills the web server without warning, and keeps Kubernetes from replacing it.
 fn kill_application(node: &Node) {
     node.run("pkill -KILL -f '^/busybox httpd'; kubectl -n shop scale deployment/cart --replicas=0");
+}
+
+/// Deletes the conntrack entries of connections that got no reply. For two minutes, each would send a new connection with the
+/// same source port to the killed pod, whatever Signpost has answered.
+fn forget_unanswered_connections(node: &Node) {
+    // conntrack fails if there is no such entry.
+    println!("{}", node.run("conntrack --delete --proto tcp --orig-port-dst 80 --state SYN_SENT 2>&1 || true"));
 }
 
 /// Installs the same program under another tag, and waits until all old pods have ended.
