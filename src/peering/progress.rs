@@ -81,8 +81,8 @@ impl SourceProgress {
     }
 }
 
-/// Returns the outcome of the source's attempts to list `kind`, as readers are told. Returns `None` while the first attempt
-/// has neither succeeded nor failed.
+/// Returns the state of the list of `kind` that is sent to the peers. Returns `None` until the first attempt to list it has
+/// succeeded or failed.
 fn list_result(
     kind: ObjectKind,
     progress: KindProgress,

@@ -279,7 +279,8 @@ impl<'a> Path<'a> {
         };
     }
 
-    /// Returns whether the route or Gateway declares the published addresses to be internal; `None` if neither says so.
+    /// Returns `true` if the route or Gateway declares the published addresses internal, and `false` if it declares them
+    /// public. Returns `None` without a declaration.
     fn declared_is_internal(&self) -> Option<bool> {
         let of_gateway = self.gateway.and_then(|gateway| gateway.annotations.target.is_internal);
         if let Some(is_internal) = self.addresses.is_internal.or(of_gateway) {
