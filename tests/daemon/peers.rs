@@ -188,6 +188,15 @@ fn a_peer_with_the_name_of_another_cluster_gets_nothing_and_changes_nothing() {
     }
 }
 
+/// Sends a request without TLS, and returns the response if there is one.
+fn plain_http_response(address: SocketAddr) -> Result<Vec<u8>, String> {
+    let mut stranger = TcpStream::connect(address).unwrap();
+    let mut response = Vec::new();
+    let sent = stranger.write_all(b"GET /v1/cluster HTTP/1.1\r\n\r\n");
+    let result = sent.and_then(|()| stranger.read_to_end(&mut response));
+    if response.is_empty() { Err(format!("closed without a response: {result:?}")) } else { Ok(response) }
+}
+
 #[test]
 fn strangers_get_nothing_and_displace_no_stream() {
     let pair = Pair::new();
@@ -196,13 +205,9 @@ fn strangers_get_nothing_and_displace_no_stream() {
     expect_address(&reader, 1);
     let connect = |address| (0..300).map(move |_| TcpStream::connect(address).unwrap());
     let _idle = Vec::from_iter(connect(address).chain(connect(replica.ports.external).take(50)));
-    let mut stranger = TcpStream::connect(address).unwrap();
-    let mut response = Vec::new();
-    stranger.write_all(b"GET /v1/cluster HTTP/1.1\r\n\r\n").unwrap();
-    stranger.read_to_end(&mut response).unwrap();
-    // A busy server may also end the connection before it has read the request.
-    let is_tls_alert = response.len() == 7 && response[0] == 21;
-    assert!(response.is_empty() || is_tls_alert, "{response:?}");
+    // A busy server may end a connection before it has read the request.
+    let response = wait_for("a response to a stranger", DEADLINE, || plain_http_response(address));
+    assert_eq!((response.len(), response[0]), (7, 21), "expected only a TLS alert");
     put_service(&pair.api, "shop", 2, true);
     expect_address(&reader, 2);
     assert!(!reader.log().contains("connection lost"));
