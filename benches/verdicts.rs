@@ -169,7 +169,10 @@ fn measure(
                 publisher.publish_with(
                     &service.key,
                     Some(service),
-                    &RuntimeOverrides { health: &health, ..RuntimeOverrides::NONE },
+                    &RuntimeOverrides {
+                        probes: &|backend, address| health(backend, address).into(),
+                        ..RuntimeOverrides::NONE
+                    },
                 );
                 changes += 1;
             }

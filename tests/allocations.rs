@@ -227,7 +227,10 @@ fn answers_allocate_nothing() {
                 publisher.publish_with(
                     &service.key,
                     Some(&service),
-                    &RuntimeOverrides { health: &health, ..RuntimeOverrides::NONE },
+                    &RuntimeOverrides {
+                        probes: &|backend, address| health(backend, address).into(),
+                        ..RuntimeOverrides::NONE
+                    },
                 );
                 let service = FederatedService::new(key("churn", &format!("s{}", n / 2)), backends(n));
                 publisher.publish(&service.key, (n % 2 == 0).then_some(&service));

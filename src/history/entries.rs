@@ -108,15 +108,18 @@ impl HistoryEntries {
 impl HistoryEntry {
     /// Estimates the length of the entry's line without encoding it.
     fn size(&self) -> usize {
-        const KEYS_AND_NUMBERS: usize = 280;
-        let TrafficEvent { cluster, cause, examples, probe_error, object, .. } = &self.event;
+        const KEYS_AND_NUMBERS: usize = 330;
+        let TrafficEvent { cluster, cause, examples, probe_error, object, destinations, maintenance_page, .. } =
+            &self.event;
         let names = examples.iter().map(|name| match name {
             FederatedKey::Service(key) => key.namespace.as_str().len() + key.name.as_str().len(),
             FederatedKey::Host(host) => host.as_str().len(),
         });
         let object = object.iter().map(|object| object.kind.len() + object.namespace.len() + object.name.len());
         let texts = [cluster.as_str().len(), cause.len(), probe_error.as_ref().map_or(0, String::len)];
-        KEYS_AND_NUMBERS + names.chain(object).chain(texts).sum::<usize>()
+        // Each cluster of the list has quotes and a comma.
+        let clusters = destinations.iter().chain(maintenance_page).map(|cluster| cluster.as_str().len() + 3);
+        KEYS_AND_NUMBERS + names.chain(object).chain(clusters).chain(texts).sum::<usize>()
     }
 }
 

@@ -18,6 +18,8 @@ fn event(text: &str) -> TrafficEvent {
         names: names.parse().unwrap_or(names.len()),
         examples: examples.collect(),
         down: 0,
+        destinations: Vec::new(),
+        maintenance_page: None,
         is_standby: false,
         probe_error: None,
         object: None,

@@ -1,40 +1,40 @@
 //! Choice of a name's addresses while the data of some clusters may be older than the stored object.
 //!
-//! The record table has ranked the clusters with that data, so its choice does not count. This module repeats the ladder:
+//! The record table has ranked the clusters with that data, so its choice does not count. This module asks the ladder again:
 //! with the object's facts for the outdated clusters, the table's facts for the others, and the own probes for all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use signpost_core::routing::Step;
+use signpost_core::ladder::{ActiveGroup, Contender, Family, Standing, Step, withholds_failing_ipv6};
 
 use super::objects::{ClusterPart, ClusterParts};
-
-const WORKING: u8 = Step::Working as u8;
-const RESERVE: u8 = Step::Reserve as u8;
-const DEGRADED: u8 = Step::Degraded as u8;
 
 /// Cluster of a name according to this instance.
 pub struct KnownCluster {
     /// Addresses and exact step, also if the cluster is not selected.
     pub part: ClusterPart,
+    /// Steps for IPv4 and for IPv6.
+    pub steps: [Step; 2],
     /// Addresses that fail their probes.
     pub dead: BTreeSet<IpAddr>,
     pub is_drained: bool,
 }
 
-/// Cluster that has addresses for a name, with its position on the ladder.
+/// Cluster that has addresses for a name, with its place on the ladder.
 struct RankedCluster<'a> {
     name: &'a str,
     part: ClusterPart,
-    /// Preference among the clusters on the same step. The lower place wins.
-    place: u8,
+    standing: Standing,
 }
 
 impl RankedCluster<'_> {
-    /// Returns the key by which clusters are compared. The lowest one is the best.
-    fn rank(&self) -> (u8, u8) {
-        (self.part.step, self.place)
+    fn has_family(&self, v4: bool) -> bool {
+        self.part.family(v4).next().is_some()
+    }
+
+    fn contender(&self) -> Contender {
+        Contender { standing: self.standing, group: self.part.group, has_ipv4: self.has_family(true) }
     }
 }
 
@@ -42,7 +42,7 @@ impl RankedCluster<'_> {
 pub fn add(parts: &mut ClusterParts, cluster: &str, part: &ClusterPart, addresses: impl IntoIterator<Item = IpAddr>) {
     let entry = parts.entry(cluster.to_owned()).or_insert_with(|| ClusterPart {
         addresses: BTreeSet::new(),
-        step: part.step.min(DEGRADED),
+        step: part.step.min(Step::Degraded),
         ..part.clone()
     });
     entry.addresses.extend(addresses);
@@ -64,22 +64,23 @@ pub fn merge(
     let mut ranked = Vec::new();
     for name in names {
         let current = known.get(name);
-        let (part, place) = match (current, stored.get(name)) {
+        // Among the clusters of a step, the one with the lowest precedence wins.
+        let (mut part, precedence) = match (current, stored.get(name)) {
             (_, Some(stored)) if is_outdated(name) => (inherit(stored, current), 0),
             // The cluster may be a standby, or may have been removed. It only replaces clusters that fail.
             (Some(current), None) if is_outdated(name) => {
-                (ClusterPart { step: current.part.step.max(RESERVE), ..current.part.clone() }, 2)
+                (ClusterPart { step: current.part.step.max(Step::Reserve), ..current.part.clone() }, 2)
             }
             (Some(current), _) => {
                 let is_chosen = selected.contains_key(name) || (stored.contains_key(name) && !current.is_drained);
-                let place = if current.part.step > WORKING && !is_chosen { 1 } else { 0 };
-                (current.part.clone(), place)
+                let precedence = if current.part.step > Step::Working && !is_chosen { 1 } else { 0 };
+                (current.part.clone(), precedence)
             }
             (None, _) => continue,
         };
-        let part = apply_probes(part, current);
+        let steps = apply_probes(&mut part, current);
         if !part.addresses.is_empty() {
-            ranked.push(RankedCluster { name, part, place });
+            ranked.push(RankedCluster { name, part, standing: Standing::of_steps(steps, precedence) });
         }
     }
     if ranked.iter().all(|cluster| is_outdated(cluster.name) && !stored.contains_key(cluster.name)) {
@@ -90,7 +91,7 @@ pub fn merge(
     // An outdated cluster may be dead without a probe that shows it. So it displaces no cluster that still works.
     if parts.keys().all(|name| is_outdated(name)) {
         for (name, part) in selected.iter().filter(|(name, _)| !is_outdated(name) && stored.contains_key(*name)) {
-            if part.step <= RESERVE && !known[name].is_drained {
+            if part.step.can_serve() && !known[name].is_drained {
                 parts.insert(name.clone(), part.clone());
             }
         }
@@ -98,18 +99,25 @@ pub fn merge(
     parts
 }
 
-/// Returns the addresses that get the traffic. The best cluster decides which group of the name's order is active. Within
-/// that group, each address family uses its own best clusters.
+/// Returns the addresses that get the traffic: in each family, those of the best clusters of the active group.
 fn choose_best(mut ranked: Vec<RankedCluster<'_>>) -> ClusterParts {
-    let active_group = ranked.iter().map(|cluster| (cluster.rank(), cluster.part.group)).min().map(|(_, group)| group);
-    ranked.retain(|cluster| Some(cluster.part.group) == active_group);
+    let active = ActiveGroup::among(ranked.iter().map(RankedCluster::contender));
+    ranked.retain(|cluster| active.is_some_and(|active| cluster.part.group == active.group));
+
+    let [ipv4, mut ipv6] = [true, false].map(|v4| {
+        let with_family = ranked.iter().filter(|cluster| cluster.has_family(v4));
+        with_family.map(|cluster| cluster.standing.rank(Family::new(v4))).min()
+    });
+    if ipv4.zip(ipv6).is_some_and(|(ipv4, ipv6)| withholds_failing_ipv6(ipv4, ipv6)) {
+        ipv6 = None;
+    }
 
     let mut parts = ClusterParts::new();
-    for v4 in [true, false] {
-        let with_family = ranked.iter().filter(|cluster| cluster.part.family(v4).next().is_some());
-        let best_rank = with_family.clone().map(RankedCluster::rank).min();
-        for cluster in with_family.filter(|cluster| Some(cluster.rank()) == best_rank) {
-            add(&mut parts, cluster.name, &cluster.part, cluster.part.family(v4));
+    for (v4, best) in [(true, ipv4), (false, ipv6)] {
+        for cluster in ranked.iter().filter(|cluster| cluster.has_family(v4)) {
+            if Some(cluster.standing.rank(Family::new(v4))) == best {
+                add(&mut parts, cluster.name, &cluster.part, cluster.part.family(v4));
+            }
         }
     }
     parts
@@ -122,36 +130,52 @@ fn inherit(stored: &ClusterPart, known: Option<&KnownCluster>) -> ClusterPart {
     let resolved = known.filter(|known| {
         !known.hostnames.is_empty() && known.hostnames == stored.hostnames && !known.addresses.is_empty()
     });
-    // The object does not distinguish the steps from `DEGRADED` on.
-    let failing_step = known.map_or(Step::Failing.number(), |known| known.step.max(DEGRADED));
-    let step = if stored.step < DEGRADED { stored.step } else { failing_step };
+    // The object does not distinguish the steps from `Degraded` on.
+    let failing_step = known.map_or(Step::Failing, |known| known.step.max(Step::Degraded));
+    let step = if stored.step < Step::Degraded { stored.step } else { failing_step };
     ClusterPart { addresses: resolved.unwrap_or(stored).addresses.clone(), step, ..stored.clone() }
 }
 
-/// Removes the dead addresses of a part. If it has no others, they stay, and the part moves down the ladder.
-fn apply_probes(part: ClusterPart, known: Option<&KnownCluster>) -> ClusterPart {
-    let Some(known) = known else { return part };
-    if part.addresses.is_subset(&known.dead) {
-        ClusterPart { step: known.part.step.max(DEGRADED), ..part }
-    } else {
-        ClusterPart { addresses: &part.addresses - &known.dead, ..part }
+/// Removes the dead addresses of a part, and returns its steps for IPv4 and IPv6. If a family has no other addresses, they
+/// stay, and the family moves down the ladder.
+fn apply_probes(part: &mut ClusterPart, known: Option<&KnownCluster>) -> [Step; 2] {
+    let Some(known) = known else { return [part.step; 2] };
+    let mut steps = [None; 2];
+    for (index, v4) in [true, false].into_iter().enumerate() {
+        if part.family(v4).any(|address| !known.dead.contains(&address)) {
+            part.addresses.retain(|address| address.is_ipv4() != v4 || !known.dead.contains(address));
+            steps[index] = Some(part.step);
+        } else if part.family(v4).next().is_some() {
+            steps[index] = Some(known.steps[index].max(Step::Degraded));
+        }
     }
+    // A family without addresses gets the step of the other one.
+    part.step = steps.into_iter().flatten().min().unwrap_or(part.step);
+    steps.map(|step| step.unwrap_or(part.step))
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Step::{Failing, Reserve, Working};
     use super::*;
 
     /// Parses clusters such as `b1,standby`: a letter as the name, the last octet of the address, and states.
     fn clusters(text: &str) -> BTreeMap<String, KnownCluster> {
         let parse = |word: &str| {
-            let addresses = BTreeSet::from([IpAddr::from([192, 0, 2, word[1..2].parse::<u8>().unwrap()])]);
-            let steps = [("dead", 5), ("unready", 5), ("drained", 2), ("weak", 2), ("", 1)];
+            let number: u8 = word[1..2].parse().unwrap();
+            let ipv4 = IpAddr::from([192, 0, 2, number]);
+            let ipv6 = IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, number.into()]);
+            let addresses = BTreeSet::from_iter([ipv4].into_iter().chain(word.contains("dual").then_some(ipv6)));
+            let steps =
+                [("dead", Failing), ("unready", Failing), ("drained", Reserve), ("weak", Reserve), ("", Working)];
             let (_, step) = steps.into_iter().find(|(state, _)| word.contains(state)).unwrap();
-            let dead = if word.contains("dead") { addresses.clone() } else { BTreeSet::new() };
+            let fails = ["no4", "no6"].map(|state| word.contains(state) || word.contains("dead"));
+            let dead =
+                [ipv4, ipv6].into_iter().zip(fails).filter_map(|(address, fails)| fails.then_some(address)).collect();
+            let steps = fails.map(|fails| if fails { Failing } else { step });
             let hostnames = BTreeSet::from_iter(word.contains("named").then(|| "lb.test".to_owned()));
             let part = ClusterPart { addresses, hostnames, step, group: word.contains("standby").into(), weight: None };
-            (word[..1].to_owned(), KnownCluster { part, dead, is_drained: word.contains("drained") })
+            (word[..1].to_owned(), KnownCluster { part, steps, dead, is_drained: word.contains("drained") })
         };
         text.split_whitespace().map(parse).collect()
     }
@@ -184,6 +208,8 @@ mod tests {
             ("o2,weak", "b1 o2", "b1"),
             ("b1", "b1,drained o2", "b1,drained"),
             ("b1,unready o2,unready", "b1 o2", "b1"),
+            ("o2,dual", "b1,dual,standby o2,dual,no4,unready", "b1,dual,standby"),
+            ("o2,dual", "o2,dual,no6,unready", "o2"),
             ("b1 o2,named", "b1 o4,named", "b1 o4,named"),
         ] {
             let known = clusters(own);

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use signpost_core::ladder::Step;
 use signpost_core::model::Label;
 use signpost_kube::{ApiError, Collection, EncodedObject, ErrorReason, ReflectorStore, Timing};
 use tracing::{info, warn};
@@ -47,8 +48,8 @@ pub struct ClusterPart {
     /// Host names of the load balancers.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub hostnames: BTreeSet<String>,
-    /// Step on the ladder. 3 stands for all later steps too, because instances can differ about them.
-    pub step: u8,
+    /// Step of the better address family. `Degraded` stands for all later steps too, because instances can differ about them.
+    pub step: Step,
     /// Position in the name's order.
     pub group: u16,
     /// Weight, if the provider uses it.

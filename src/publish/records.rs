@@ -6,10 +6,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation, explain_service};
 use signpost_core::dns::names::Name;
 use signpost_core::dns::wire::Question;
+use signpost_core::ladder::{Family, Step};
 use signpost_core::location::aws_regions;
 use signpost_core::model::health::Vote;
 use signpost_core::model::{FederatedKey, Health, Label, View};
-use signpost_core::routing::{Omission, Step};
+use signpost_core::routing::Omission;
 use signpost_core::settings::{ClusterConfig, Config, ProviderRouting};
 use signpost_core::table::{ClientAddress, TableReader};
 
@@ -178,15 +179,17 @@ impl LocalData {
             let is_unconfirmed = view.addresses.iter().all(|address| local.unconfirmed.contains(address));
             let backends = backends.iter().filter(|backend| backend.cluster == candidate.cluster);
             let addresses = view.addresses.iter().copied().filter(|address| service.families[family_index(address)]);
+            let [ipv4_step, ipv6_step, step] = [Family::Ipv4, Family::Ipv6, Family::Better]
+                .map(|family| if is_unconfirmed { Step::Failing } else { view.standing.rank(family).step() });
             let part = ClusterPart {
                 addresses: addresses.collect(),
                 hostnames: backends.flat_map(|backend| &backend.hostnames).map(ToString::to_string).collect(),
-                step: if is_unconfirmed { Step::Failing } else { view.step }.number(),
+                step,
                 group: view.group,
                 weight: is_weighted.then_some(view.weight),
             };
             // An address that fails its probes is not dead if a directive keeps it in service.
-            let is_in_service = view.step <= Step::Reserve;
+            let is_in_service = view.standing.rank(Family::Better).step().can_serve();
             let mut dead = BTreeSet::from_iter(local.unconfirmed.iter().copied());
             for address in &down {
                 let is_served = is_in_service && view.addresses.contains(address) && !view.down[family_index(address)];
@@ -195,7 +198,9 @@ impl LocalData {
                 }
             }
             let is_drained = candidate.weight == 0;
-            local.clusters.insert(candidate.name.clone(), KnownCluster { part, dead, is_drained });
+            local
+                .clusters
+                .insert(candidate.name.clone(), KnownCluster { part, steps: [ipv4_step, ipv6_step], dead, is_drained });
         }
 
         for (v4, has_family) in [true, false].into_iter().zip(service.families) {

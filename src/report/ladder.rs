@@ -1,14 +1,13 @@
-//! Steps of a name's clusters on the ladder of failures, and the names that a drain would leave without a working cluster.
+//! Names that a drain would leave without a working cluster.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
-use signpost_core::answer::{CandidateExplanation, ServiceExplanation, explain_service};
+use signpost_core::answer::{ServiceExplanation, explain_service};
 use signpost_core::dns::names::Name;
 use signpost_core::dns::wire::Question;
 use signpost_core::location::Selectors;
-use signpost_core::model::{FederatedKey, View, sorted_unique};
-use signpost_core::routing::{Omission, Step};
+use signpost_core::model::{ClusterId, FederatedKey, View, sorted_unique};
 use signpost_core::table::{ClientAddress, ClientContext, PinnedTable};
 
 use super::directives::{DirectivesRequest, hosts_with_only_backend};
@@ -47,10 +46,17 @@ impl DrainImpact {
 
 /// Reports whether `cluster` is the last working cluster of `key` for some clients.
 fn depends_on(state: &Inspector<'_>, key: &FederatedKey, cluster: &str) -> bool {
-    // Try the clients that only one selector matches, for each selector, and then the clients that none matches.
-    let selector_count = state.control.config().client_selectors().len();
-    let clients = (0..selector_count).map(|bit| 1 << bit).chain([0]);
-    clients.flat_map(|selectors| explain_key(state, key, selectors)).any(|service| works_only_in(&service, cluster))
+    let mut clusters = state.control.config().clusters_with_ids();
+    let Some((id, _)) = clusters.find(|(_, config)| config.name.as_str() == cluster) else { return false };
+    state.control.publisher().standings(key).any(|name| name.depends_on(id))
+        && explain_key(state, key, 0).iter().any(|service| is_answered_from(service, id))
+}
+
+/// Reports whether clients outside of `cluster` can get it for a name. The zone file can replace a name, and a Service without
+/// a load balancer has no clients that a drain could move.
+fn is_answered_from(service: &ServiceExplanation, cluster: ClusterId) -> bool {
+    !service.is_static
+        && service.candidates.iter().any(|candidate| candidate.cluster == cluster && candidate.view.is_some())
 }
 
 /// Returns the services and host names to which a drain applies.
@@ -62,23 +68,6 @@ fn drained_keys(state: &Inspector<'_>, request: &DirectivesRequest) -> Vec<Feder
     let Ok(key) = service.parse::<FederatedKey>() else { return Vec::new() };
     let Some(service) = key.as_service() else { return vec![key] };
     sorted_unique(hosts_with_only_backend(state, id, service).chain([key.clone()]))
-}
-
-/// Reports whether `cluster` is the only listed one that works and is not drained.
-fn works_only_in(service: &ServiceExplanation, cluster: &str) -> bool {
-    let mut working = service.candidates.iter().filter(|candidate| works(candidate)).peekable();
-    !service.is_static && working.peek().is_some() && working.all(|candidate| candidate.name == cluster)
-}
-
-/// Reports whether a candidate can take the traffic of the name. A maintenance page (last resort) does not count.
-fn works(candidate: &CandidateExplanation) -> bool {
-    let Some(view) = &candidate.view else { return false };
-    let has_address = !view.addresses.is_empty() || !view.aliases.is_empty();
-    has_address
-        && view.step <= Step::Reserve
-        && candidate.weight > 0
-        && !candidate.is_last_resort
-        && candidate.role.band != Err(Omission::Unlisted)
 }
 
 /// Returns a service or host name in each zone that has it, as an external client gets it that `selectors` match. In a zone

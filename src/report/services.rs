@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::CandidateExplanation;
 use signpost_core::control::backend_shedding;
-use signpost_core::history::NameState;
 use signpost_core::index::ObjectKey;
+use signpost_core::ladder::{NameState, Step};
 use signpost_core::load::LoadSubject;
 use signpost_core::model::{
     Category, ClusterAddress, ClusterBackend, Exposure, FederatedKey, FederatedService, Health, Label, Note, Reason,
@@ -173,7 +173,7 @@ pub struct BackendSummary {
     /// Percentage of answers that list other clusters before this one, to take load off it.
     pub shed_percent: u8,
     /// Step on the ladder of failures for external clients, from 1 (working) to 5. `None`: they cannot use the cluster.
-    pub step: Option<u8>,
+    pub step: Option<Step>,
     /// `standby` or `unlisted`, if the `order` of the name keeps the cluster out of the answers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
@@ -500,7 +500,7 @@ fn summarize_backend(
         down,
         load: backend_load(state, key, backend),
         shed_percent: percent(shed.fraction),
-        step: candidate.and_then(|candidate| Some(candidate.view.as_ref()?.step.number())),
+        step: candidate.and_then(|candidate| Some(candidate.view.as_ref()?.standing.step())),
         role: role.map(|role| <&str>::from(role).to_owned()),
     }
 }

@@ -7,8 +7,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use signpost_core::health::{AddressState, HealthMonitor, VoterStatus};
-use signpost_core::history::NameState;
 use signpost_core::index::ObjectKind;
+use signpost_core::ladder::NameState;
 use signpost_core::load::LoadSubject;
 use signpost_core::model::health::ProbedAddress;
 use signpost_core::model::{ClusterId, Health, Label, Reason, count_of};

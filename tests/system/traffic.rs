@@ -169,7 +169,7 @@ fn the_standby_replaces_a_dead_or_drained_primary() {
     assert_eq!(test.count_oregon(), 0);
     test.assert_output(
         "explain cart.shop --without berlin",
-        &["omitted: assumed to have failed; step 5", &format!("{OREGON}*")],
+        &["omitted: assumed to have failed; failing", &format!("{OREGON}*")],
     );
     test.assert_output("explain cart.shop --without paris", &["there is no cluster \"paris\""]);
     test.assert_output("undrain berlin --over 1h", &["--over needs an active drain"]);
@@ -192,7 +192,7 @@ fn a_primary_waits_before_it_returns_also_after_a_restart() {
     test.stop_backend(BERLIN);
     test.expect(OREGON);
     test.start_backend(BERLIN);
-    test.wait_for_output("explain cart.shop", "omitted: waits 9 min more to return; step 2");
+    test.wait_for_output("explain cart.shop", "omitted: waits 9 min more to return; in reserve");
     test.assert_output("status", &["berlin: waits up to 9 min more to return for 1 name (step 2)"]);
     let mut test = test.restart();
     assert_eq!(
@@ -200,7 +200,7 @@ fn a_primary_waits_before_it_returns_also_after_a_restart() {
             .to_string(),
         OREGON
     );
-    test.wait_for_output("explain cart.shop", "omitted: waits 9 min more to return; step 2");
+    test.wait_for_output("explain cart.shop", "omitted: waits 9 min more to return; in reserve");
     // A waiting cluster is better than a dead one.
     test.stop_backend(OREGON);
     test.expect(BERLIN);

@@ -31,6 +31,7 @@ mod failovers;
 mod limits;
 mod load_reports;
 mod metrics;
+mod name_waits;
 mod notes;
 mod overrides;
 mod own_targets;

@@ -11,6 +11,7 @@ mod verdict;
 mod waits;
 mod witnesses;
 
+pub(crate) use self::targets::BalancerNameLookup;
 pub use self::targets::{probe_spec, probed_ports};
 pub use ballot::{BALLOT_INTERVAL, BALLOT_LIFETIME, VoterStatus, summarize_votes};
 pub use monitor::{AddressState, HealthEffects, HealthMonitor, SavedHealth};

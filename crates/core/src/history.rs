@@ -1,4 +1,4 @@
-//! Failovers and recoveries, and the states in which they leave the names.
+//! Failovers and recoveries.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use crate::model::{FederatedKey, Label, count_of};
 
 /// Maximum length of [`TrafficEvent::examples`].
 pub const MAX_EXAMPLES: usize = 10;
-/// Maximum number of names that the sentence of an event lists.
+/// Maximum number of names or clusters that the sentence of an event lists.
 const MAX_LISTED_NAMES: usize = 3;
 
 /// Change in which one cluster stops or starts serving some names.
@@ -31,8 +31,12 @@ pub struct TrafficEvent {
     pub names: usize,
     /// Some or all of the names. A change of a whole cluster may have none.
     pub examples: Vec<FederatedKey>,
-    /// Number of the names that are [down](NameState::Down) afterwards.
+    /// Number of the names that are [down](crate::ladder::NameState::Down) afterwards.
     pub down: usize,
+    /// Clusters that serve the names afterwards, sorted.
+    pub destinations: Vec<Label>,
+    /// Maintenance page that the clients of names that are down get.
+    pub maintenance_page: Option<Label>,
     /// Gateway, route or Service of the first name.
     pub object: Option<EventObject>,
 }
@@ -43,29 +47,6 @@ pub struct EventObject {
     pub kind: String,
     pub namespace: String,
     pub name: String,
-}
-
-/// State of a name as a whole, worst first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum NameState {
-    /// No cluster works, not even a drained one.
-    Down,
-    /// A cluster that would get traffic has failed or is drained, and another one has taken over.
-    FailedOver,
-    Serving,
-}
-
-impl NameState {
-    pub const ALL: [NameState; 3] = [NameState::Down, NameState::FailedOver, NameState::Serving];
-
-    pub fn label(self) -> &'static str {
-        match self {
-            NameState::Down => "down",
-            NameState::FailedOver => "failed_over",
-            NameState::Serving => "serving",
-        }
-    }
 }
 
 impl TrafficEvent {
@@ -81,6 +62,8 @@ impl TrafficEvent {
             names: 0,
             examples: Vec::new(),
             down: 0,
+            destinations: Vec::new(),
+            maintenance_page: None,
             object: None,
         }
     }
@@ -89,7 +72,8 @@ impl TrafficEvent {
         self.examples.len() >= self.names
     }
 
-    /// Returns the event's sentence without its subject, the cluster: "stops serving shop/cart: no ready pod".
+    /// Returns the event's sentence without its subject, the cluster: "stops serving shop/cart: no ready pod; clients go to
+    /// oregon".
     pub fn predicate(&self) -> String {
         let names = if self.lists_all_names() && self.names <= MAX_LISTED_NAMES {
             Vec::from_iter(self.examples.iter().map(ToString::to_string)).join(", ")
@@ -99,12 +83,39 @@ impl TrafficEvent {
         let verb = if self.is_recovery { "starts" } else { "stops" };
         let role = if self.is_standby { " as a standby" } else { "" };
         let error = self.probe_error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
-        let outage = match self.down {
-            0 => String::new(),
-            down if down == self.names => "; no working cluster is left".to_owned(),
-            down => format!("; no working cluster is left for {down} of them"),
+        format!("{verb} serving {names}{role}: {}{error}{}{}", self.cause, self.movement(), self.outage())
+    }
+
+    /// Returns the part of the sentence that says where the clients go, if a cluster serves them.
+    fn movement(&self) -> String {
+        let mut clusters =
+            Vec::from_iter(self.destinations.iter().take(MAX_LISTED_NAMES).map(Label::as_str)).join(", ");
+        if self.destinations.len() > MAX_LISTED_NAMES {
+            clusters += &format!(" and {} more", self.destinations.len() - MAX_LISTED_NAMES);
+        }
+        match &self.destinations[..] {
+            [] => String::new(),
+            _ if self.is_standby => format!("; clients stay with {clusters}"),
+            [only] if *only == self.cluster && !self.is_recovery => {
+                "; clients stay, because no cluster is better".to_owned()
+            }
+            _ => format!("; clients go to {clusters}"),
+        }
+    }
+
+    /// Returns the part of the sentence about the names that are down, if there are any.
+    fn outage(&self) -> String {
+        let extent = match self.down {
+            0 => return String::new(),
+            down if down < self.names => format!(" for {down} of them"),
+            // Only some of a name's orders, such as a fence, have no cluster.
+            _ if !self.destinations.is_empty() => " for some clients".to_owned(),
+            _ => String::new(),
         };
-        format!("{verb} serving {names}{role}: {}{error}{outage}", self.cause)
+        match &self.maintenance_page {
+            Some(page) => format!("; no working cluster is left{extent}, so clients get the maintenance page {page}"),
+            None => format!("; no working cluster is left{extent}"),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Core of Signpost: everything between the objects of clusters and DNS answers that needs no I/O.
 //!
-//! Start reading at [`control`] for the path of a change, or at [`answer::Responder::answer`] for the path of a query.
-//! Each module imports only modules above it:
+//! Start reading at [`ladder`] for the rules, at [`control`] for the path of a change, or at
+//! [`answer::Responder::answer`] for the path of a query. Each module imports only modules above it:
 //!
 //! | module | purpose |
 //! |---|---|
@@ -12,7 +12,8 @@
 //! | [`text`] | shortens texts for messages |
 //! | [`metrics`] | collects the values of metrics |
 //! | [`model`] | defines the types that all modules share |
-//! | [`history`] | defines failovers and the states of names |
+//! | [`ladder`] | decides whether a cluster serves a name, and if not, why |
+//! | [`history`] | defines the events in which a cluster stops or starts serving names |
 //! | [`dns`] | defines domain names, messages, zone files and DNSSEC |
 //! | [`location`] | finds the cluster that contains a client, or else the client's distance to each cluster |
 //! | [`load`] | computes from published load how much traffic each cluster sheds |
@@ -43,6 +44,7 @@ pub mod dns;
 pub mod health;
 pub mod history;
 pub mod index;
+pub mod ladder;
 pub mod latency;
 pub mod load;
 pub mod location;

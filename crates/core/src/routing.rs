@@ -6,7 +6,8 @@
 //! one.
 //!
 //! 1. `view.rs` finds the candidates that the client can reach, and assigns bands by distance, load and health.
-//! 2. `ladder.rs` ranks their failures, and keeps the active group. `selection.rs` selects its best candidates.
+//! 2. The [ladder](crate::ladder) ranks their failures. `group.rs` keeps the active group, and `selection.rs` selects its best
+//!    candidates.
 //! 3. `addresses.rs`, `targets.rs`, `bindings.rs` or `alias.rs` orders the addresses, targets, address hints or host names
 //!    of the selected candidates. `limits.rs` decides how many addresses an answer has. The order comes from `order.rs`,
 //!    or from `affinity.rs` with session affinity.
@@ -24,7 +25,7 @@ mod affinity;
 mod alias;
 mod bindings;
 mod candidate;
-mod ladder;
+mod group;
 mod limits;
 mod order;
 mod role;
@@ -37,7 +38,6 @@ pub(crate) use addresses::AddressSource;
 pub(crate) use alias::TieBreaker;
 pub(crate) use bindings::MAX_HINTS;
 pub(crate) use candidate::VisibleCandidate;
-pub use ladder::Step;
 pub use role::CandidateRole;
 pub(crate) use role::CandidateRoles;
 pub(crate) use selection::Selection;

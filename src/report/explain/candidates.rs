@@ -8,9 +8,10 @@ use hickory_proto::op::Message;
 use hickory_proto::rr::RData;
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::{CandidateExplanation, ServiceExplanation};
+use signpost_core::ladder::{Cause, Family, Step};
 use signpost_core::location::{DistanceRank, GeoLocation};
 use signpost_core::model::{Category, ClusterBackend, ClusterId, FederatedKey, HostOrigin, Label, Note, Region};
-use signpost_core::routing::{Omission, Step};
+use signpost_core::routing::Omission;
 use signpost_core::settings::Config;
 
 use crate::report::client::ExplainRequest;
@@ -24,8 +25,8 @@ pub struct ExplainedCandidate {
     pub cluster: String,
     /// Number of the band (group of equally near clusters), from 1. `None`: the candidate is omitted.
     pub band: Option<usize>,
-    /// Step on the ladder of failures, from 1 (working) to 5. `None`: the client cannot use the candidate.
-    pub step: Option<u8>,
+    /// Step on the ladder, for the address family of the query. `None`: the client cannot use the candidate.
+    pub step: Option<Step>,
     pub distance: String,
     /// Distance from the client's region in kilometres. `None`: one of the regions is unknown.
     pub distance_km: Option<u32>,
@@ -137,7 +138,7 @@ impl ClusterNotes<'_> {
         self.backends.iter().find(|backend| self.config.cluster(backend.cluster).name.as_str() == cluster)
     }
 
-    /// Returns the reason why the backend of a working cluster is at the second step of the ladder, if it has one.
+    /// Returns the reason why the backend of a working cluster is in reserve, if it has one.
     fn reserve_reason(&self, cluster: &str) -> Option<String> {
         let backend = self.backend(cluster)?;
         let wait =
@@ -192,7 +193,9 @@ fn explain_candidate(
         aliases.iter().filter(|name| answer.hostnames.contains(name)).cloned().collect();
 
     let texts = OmissionTexts::new(candidate, request, known);
-    let step = candidate.view.as_ref().map(|view| view.step);
+    let family = answer.wants_ipv4.map_or(Family::Better, Family::new);
+    let standing = candidate.view.as_ref().map(|view| view.standing);
+    let step = standing.map(|standing| standing.rank(family).step());
     let band = candidate.role.band.ok();
     let mut reason = match candidate.role.band {
         Ok(band) => band_reason(candidate, band, distance, &texts),
@@ -201,10 +204,13 @@ fn explain_candidate(
     if band.is_some() && !aliases.is_empty() {
         reason += "; hostname of its load balancer instead of addresses";
     }
+    if !candidate.ready && standing.is_some_and(|standing| standing.cause(family) == Some(Cause::FailedProbe)) {
+        reason += "; its probe fails too";
+    }
     if let Some(step) = step
         && step != Step::Working
     {
-        reason += &format!("; step {}", step.number());
+        reason += &format!("; {}", step.label());
     }
     let is_missing = band.is_some() && returned.is_empty() && returned_aliases.is_empty();
     if is_missing && let Some(cause) = answer.why_missing(candidate, &texts) {
@@ -215,7 +221,7 @@ fn explain_candidate(
     ExplainedCandidate {
         cluster: candidate.name.clone(),
         band: band.map(usize::from),
-        step: step.map(Step::number),
+        step,
         reason,
         origin: backend.and_then(|backend| Some(backend.origin.as_deref()?.into())),
         distance: distance.to_owned(),
@@ -299,7 +305,7 @@ fn target_name(data: &RData) -> Option<String> {
 struct OmissionTexts {
     no_address: String,
     unready: String,
-    /// Reason why the candidate is at the second step of the ladder at best, if it is known.
+    /// Reason why the candidate is in reserve at best, if it is known.
     reserve: Option<String>,
 }
 
@@ -346,11 +352,13 @@ impl OmissionTexts {
             Omission::Unlisted => "not listed in the order",
             Omission::Suspect => "external addresses are suspect",
             Omission::MassUnready => "most services of the cluster became unready at once",
+            Omission::Lost => "no other cluster reaches its load balancer",
             Omission::Standby => "standby, an earlier group of the order is active",
             Omission::NotDrawn => "another cluster of the group was drawn",
             Omission::NoAddress => &self.no_address,
             Omission::Reserve => self.reserve.as_deref().unwrap_or("below min-ready, or waits to return"),
             Omission::Ipv6Withheld => "an available cluster has only IPv4",
+            Omission::Ipv6Failing => "all IPv6 addresses fail, and IPv4 works",
             Omission::OwnClusterPreferred => "the client might prefer it to its own cluster (RFC 6724)",
         }
     }
@@ -379,10 +387,12 @@ fn band_reason(candidate: &CandidateExplanation, band: u8, distance: &str, texts
         reasons.push(format!("sheds {} %", percent(candidate.shedding.fraction)));
     }
 
+    let step = view.standing.rank(Family::Better).step();
     if !candidate.ready {
-        reasons.push(format!("{}, failing open", texts.unready));
+        let effect = if step.can_serve() { "but its probe succeeds" } else { "failing open" };
+        reasons.push(format!("{}, {effect}", texts.unready));
     }
-    if view.step == Step::Reserve
+    if step == Step::Reserve
         && let Some(reserve) = &texts.reserve
     {
         reasons.push(format!("{reserve}, but no other cluster is better"));

@@ -174,7 +174,7 @@ fn three_clusters_keep_their_order_and_agree_on_a_wait_after_restarts() {
     test.start_backend(3);
     let is_waiting = |test: &VotingClusters, instance| {
         let text = test.get(instance, &format!("/explain?name=web.return.{ZONE}"))?;
-        if text.contains("more to return; step 2") { Ok(()) } else { Err(text) }
+        if text.contains("more to return; in reserve") { Ok(()) } else { Err(text) }
     };
     for instance in 1..=3 {
         wait_for("the wait", TIMEOUT, || {

@@ -38,8 +38,8 @@ fn explanations_name_the_objects_and_why_they_are_not_ready() {
             &explain(&["Shop.example.com"]),
             &[
                 "host       shop.example.com, IPv4",
-                &format!("omitted: {NOT_PROGRAMMED}; step 3\n"),
-                &format!("omitted: {NO_ENDPOINT}; step 5\n"),
+                &format!("omitted: {NOT_PROGRAMMED}; degraded\n"),
+                &format!("omitted: {NO_ENDPOINT}; failing\n"),
                 "objects    cluster-1: HTTPRoute shop/web, Gateway infra/public, Service shop/web\n",
                 "load       cluster-1: 25 %, from annotation of shop/web\n",
             ],

@@ -6,14 +6,15 @@ use super::search::hosts::HostTree;
 use super::service::{ServiceLookup, look_up_service};
 use crate::dns::names::Name;
 use crate::dns::wire::{Question, rtype};
+use crate::ladder::Standing;
 use crate::load::Shedding;
 use crate::location::DistanceRank;
 use crate::model::{ClusterId, FederatedKey};
 use crate::random::Random;
 use crate::routing::{
-    Band, CandidateRole, CandidateRoles, Omission, Scratch, ServiceView, Step, TieBreaker, VisibleCandidate,
+    Band, CandidateRole, CandidateRoles, Omission, Scratch, ServiceView, TieBreaker, VisibleCandidate,
 };
-use crate::table::entry::{flag, routing_flag};
+use crate::table::entry::flag;
 use crate::table::{ClientContext, PinnedTable, ServiceEntry, StaticMatch, Zone, ZoneNode};
 
 /// One cluster that has the service (a candidate for answers), with its role in the answers to one client.
@@ -43,8 +44,7 @@ pub struct CandidateExplanation {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CandidateView {
     pub band: Band,
-    /// Step of the better address family on the ladder.
-    pub step: Step,
+    pub standing: Standing,
     /// Position in the name's `order` and priorities. Lower groups get the traffic first.
     pub group: u16,
     /// True if `weight` is a share of the group's answers.
@@ -68,7 +68,7 @@ impl CandidateView {
     fn new(entry: ServiceEntry<'_>, visible: &VisibleCandidate) -> CandidateView {
         CandidateView {
             band: visible.state.band,
-            step: visible.state.rank().step(),
+            standing: visible.state.standing,
             group: visible.group,
             has_share: visible.has_share,
             weight: visible.weight,
@@ -169,11 +169,11 @@ pub fn explain_service(
             headless: candidate.has(flag::HEADLESS),
             import: candidate.has(flag::IMPORT),
             role,
-            ready: candidate.has(flag::READY),
+            ready: candidate.is_ready(),
             weight: candidate.weight(),
             shedding: candidate.shedding().combine(cluster_state.shedding()),
             mass_unready: cluster_state.is_mass_unready(),
-            is_last_resort: candidate.has_routing_flag(routing_flag::LAST_RESORT),
+            is_last_resort: candidate.is_last_resort(),
             distance: client_context.proximities()[cluster.index()].distance,
             view: visible.ok().map(|visible| CandidateView::new(entry, visible)),
         });

@@ -101,7 +101,7 @@ impl ServiceRecordType {
 pub(super) enum ServiceLookup<'a> {
     Rrset(ServiceRrset<'a>),
     /// NODATA: the name exists, but not with this type. `pending`: records may be needed soon, because the service has
-    /// no address yet, or because a family is omitted only while the client's own cluster works.
+    /// no address yet, or because a family is omitted only while it fails, or while the client's own cluster works.
     NoData {
         pending: bool,
     },
@@ -245,7 +245,7 @@ fn match_type<'a>(view: &ServiceView<'a>, part: ServicePart<'a>, qtype: u16, scr
         }
     }
     let pending = match part {
-        // The hidden family is needed as soon as the client's own cluster fails.
+        // The hidden family is needed as soon as it recovers, or the client's own cluster fails.
         ServicePart::Backends(AddressSource::Service) if scratch.summary.hides_family(view.families) => true,
         ServicePart::Backends(source) => ![true, false].into_iter().any(|v4| view.has_addresses(v4, source, scratch)),
         ServicePart::Port(ports) => view.find_targets(ports, scratch).is_none(),

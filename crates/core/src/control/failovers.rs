@@ -10,10 +10,11 @@ use super::{Action, Control};
 use crate::directives::DirectivePhase;
 use crate::health::AddressState;
 use crate::history::{EventObject, MAX_EXAMPLES, TrafficEvent};
+use crate::ladder::Cause;
 use crate::model::directive::{Directive, DirectiveAction};
 use crate::model::health::ProbedAddress;
 use crate::model::{ClusterBackend, ClusterId, FederatedKey, Health, Label, Moment, Reason};
-use crate::table::{Fitness, ServingChange};
+use crate::table::ServingChange;
 use crate::text::clip;
 
 /// Time without a further change after which an event is complete.
@@ -27,6 +28,9 @@ const MAX_CAUSES: usize = 3;
 /// Maximum length of one cause, which can contain an operator's free text.
 const MAX_CAUSE_LENGTH: usize = 300;
 
+/// Time after the start in which an instance resolves the host names of load balancers, and gets its first probe results.
+const START_TIME: Duration = Duration::from_secs(60);
+
 /// Event that still collects changes.
 pub(super) struct OpenEvent {
     event: TrafficEvent,
@@ -35,6 +39,8 @@ pub(super) struct OpenEvent {
     /// Number of changes so far.
     changes: usize,
     causes: BTreeSet<String>,
+    /// Clusters that serve the names of the changes.
+    destinations: BTreeSet<Label>,
     opened: Moment,
     pub closes: Moment,
 }
@@ -49,7 +55,7 @@ impl OpenEvent {
     fn includes(&self, change: &ServingChange) -> bool {
         self.last.cluster == change.cluster
             && self.last.is_recovery == change.is_recovery
-            && self.last.fault == change.fault
+            && self.last.cause == change.cause
     }
 }
 
@@ -57,7 +63,9 @@ impl Control {
     /// Adds the table's new changes to the open events, and reports those that are complete.
     pub(super) fn record_failovers(&mut self) {
         for change in self.publisher.take_serving_changes() {
-            self.add_change(change);
+            if !self.is_part_of_start(&change) {
+                self.add_change(change);
+            }
         }
         let now = self.now;
         // More names with the same cause may wait for their compilation.
@@ -69,9 +77,20 @@ impl Control {
         self.close_events(|open| open.closes <= now);
     }
 
+    /// Reports whether a cluster only begins to serve because this instance has learned its address, or has found that
+    /// requests succeed despite a false condition.
+    fn is_part_of_start(&self, change: &ServingChange) -> bool {
+        let is_learned = match change.cause {
+            Some(Cause::NoAddress) => true,
+            Some(Cause::FalseCondition) => change.is_same_cause,
+            _ => false,
+        };
+        change.is_recovery && is_learned && self.now < Moment(START_TIME)
+    }
+
     /// Adds a change to the open event with the same cluster, direction and fault, or opens a new event for it.
     fn add_change(&mut self, change: ServingChange) {
-        let ServingChange { cluster, is_recovery, fault, .. } = change;
+        let ServingChange { cluster, is_recovery, .. } = change;
         let names = match &change.key {
             Some(set) if set.set_number().is_some() => self.publisher.members(set).take(MAX_EXAMPLES).collect(),
             Some(name) => vec![name.clone()],
@@ -91,7 +110,7 @@ impl Control {
         };
         if open.changes < MAX_EXAMINED_CHANGES {
             let cause = self.examine(&change, names.first(), &mut open.event);
-            let cause = cause.as_deref().unwrap_or(general_cause(fault, is_recovery));
+            let cause = cause.as_deref().unwrap_or(general_cause(&change));
             open.causes.insert(clip(&cause.replace(char::is_control, " "), MAX_CAUSE_LENGTH));
         }
 
@@ -102,6 +121,10 @@ impl Control {
             event.down += change.names;
         }
         event.is_standby &= change.is_standby;
+        if let Some(page) = change.maintenance_page {
+            event.maintenance_page = Some(self.cluster_name(page).clone());
+        }
+        open.destinations.extend(change.destinations.iter().map(|id| self.cluster_name(*id).clone()));
         open.prolong(self.now);
         self.open_events.push(OpenEvent { last: change, changes: open.changes + 1, ..open });
     }
@@ -109,7 +132,7 @@ impl Control {
     /// Returns an event for changes like `change`. It contains no change yet.
     fn open_event(&self, change: &ServingChange) -> OpenEvent {
         let cluster = self.cluster_name(change.cluster).clone();
-        let cause = general_cause(change.fault, change.is_recovery);
+        let cause = general_cause(change);
         let event = TrafficEvent::new(self.clock(), cluster, change.is_recovery, cause);
         OpenEvent {
             // The first change of a cluster that gets traffic clears the flag.
@@ -117,6 +140,7 @@ impl Control {
             last: change.clone(),
             changes: 0,
             causes: BTreeSet::new(),
+            destinations: BTreeSet::new(),
             opened: self.now,
             closes: self.now,
         }
@@ -125,21 +149,22 @@ impl Control {
     /// Logs and reports the selected events.
     pub(super) fn close_events(&mut self, is_selected: impl Fn(&OpenEvent) -> bool) {
         for open in self.open_events.extract_if(.., |open| is_selected(open)) {
-            let OpenEvent { mut event, causes, last: ServingChange { cluster, fault, .. }, .. } = open;
+            let OpenEvent { mut event, causes, destinations, last: ServingChange { cluster, cause, .. }, .. } = open;
             if causes.len() <= MAX_CAUSES {
                 event.cause = Vec::from_iter(causes).join("; ");
             }
             event.examples.sort();
-            let is_planned = matches!(fault, Fitness::Working | Fitness::Drained | Fitness::Absent);
+            event.destinations = Vec::from_iter(destinations);
+            let is_planned = matches!(cause, None | Some(Cause::Drained | Cause::Absent));
             if event.is_recovery || (is_planned && event.down == 0) {
                 info!("{event}")
             } else {
                 warn!("{event}")
             }
-            if fault == Fitness::Drained && !event.is_recovery {
+            if cause == Some(Cause::Drained) && !event.is_recovery {
                 let census = self.publisher.census();
                 // A drained cluster serves a name only if no other cluster can.
-                let names = census.count(|name| name.fitness(cluster) == fault && name.is_served_by(cluster));
+                let names = census.count(|name| !name.is_expected_from(cluster) && name.served_orders(cluster) > 0);
                 if names > 0 {
                     warn!(cluster = %event.cluster, names, "all clusters drained, failing open");
                 }
@@ -152,7 +177,7 @@ impl Control {
     pub(super) fn served_names(&self) -> BTreeMap<Label, usize> {
         let mut counts = BTreeMap::new();
         for (id, cluster) in self.config().clusters_with_ids() {
-            counts.insert(cluster.name.clone(), self.publisher.census().count(|name| name.is_served_by(id)));
+            counts.insert(cluster.name.clone(), self.publisher.census().count(|name| name.served_orders(id) > 0));
         }
         counts
     }
@@ -160,12 +185,21 @@ impl Control {
     /// Reports the clusters that serve fewer or more names than `before` a change of the configuration.
     pub(super) fn record_reconfiguration(&mut self, before: &BTreeMap<Label, usize>) {
         let after = self.served_names();
+        let gaining = after.iter().filter(|(cluster, new)| **new > before.get(*cluster).copied().unwrap_or(0));
+        let destinations = Vec::from_iter(gaining.map(|(cluster, _)| cluster.clone()));
+        // A cluster that serves the same names as before can take over the clients too.
+        let serving = Vec::from_iter(after.iter().filter(|(_, names)| **names > 0).map(|(cluster, _)| cluster));
         for cluster in BTreeSet::from_iter(before.keys().chain(after.keys())) {
             let old = before.get(cluster).copied().unwrap_or(0);
             let new = after.get(cluster).copied().unwrap_or(0);
             if old != new {
                 let mut event = TrafficEvent::new(self.clock(), cluster.clone(), new > old, "new configuration");
                 event.names = old.abs_diff(new);
+                event.destinations = if destinations.is_empty() {
+                    serving.iter().copied().filter(|other| *other != cluster).cloned().collect()
+                } else {
+                    destinations.clone()
+                };
                 info!("{event}");
                 self.actions.push(Action::Record(event));
             }
@@ -174,7 +208,7 @@ impl Control {
 
     /// Returns the exact cause of the change of `name`, if there is one. Adds its object and its probe's error to `event`.
     fn examine(&self, change: &ServingChange, name: Option<&FederatedKey>, event: &mut TrafficEvent) -> Option<String> {
-        let ServingChange { cluster, is_recovery, fault, .. } = *change;
+        let ServingChange { cluster, is_recovery, cause, .. } = *change;
         let backends = name.and_then(|name| self.index.service(name)).map(|service| service.backends);
         let backend = backends.iter().flatten().find(|backend| backend.cluster == cluster);
         if event.object.is_none() {
@@ -182,39 +216,42 @@ impl Control {
         }
 
         let subject = name.zip(backend);
-        match (fault, is_recovery) {
-            (Fitness::Drained, false) => {
+        match (cause?, is_recovery) {
+            (Cause::Drained, false) => {
                 let drain =
                     self.find_directive(cluster, subject, |action| matches!(action, DirectiveAction::Drain { .. }))?;
                 Some(directive_cause("drained", drain))
             }
-            (Fitness::Drained, true) => {
+            (Cause::Drained, true) => {
                 let undrain =
                     self.find_directive(cluster, subject, |action| matches!(action, DirectiveAction::Undrain { .. }))?;
                 Some(directive_cause("undrained", undrain))
             }
-            (Fitness::Failing, false) => {
+            (Cause::FailedProbe, false) => {
                 let (address, state) = self.find_probed_address(cluster, name?, |health| health != Health::Up)?;
                 if event.probe_error.is_none() {
                     event.probe_error = state.failure.as_deref().map(str::to_owned);
                 }
                 Some(format!("{} fails its probe", address.host_port()))
             }
-            (Fitness::Failing, true) => {
+            (Cause::FailedProbe, true) => {
                 if let Some(cause) = self.forced_up_cause(cluster, subject) {
                     return Some(cause);
                 }
                 let (address, _) = self.find_probed_address(cluster, name?, |health| health == Health::Up)?;
                 Some(format!("{} passes its probe", address.host_port()))
             }
-            (Fitness::Unready, false) => match backend?.origin.as_ref().and_then(|origin| origin.unready.as_ref()) {
-                None | Some(Reason::NoReadyEndpoint { .. }) => Some("no ready pod".to_owned()),
-                Some(reason) => Some(reason.to_string()),
-            },
-            (Fitness::Reserve, false) => backend?.shortfall(),
-            (Fitness::Reserve, true) => self.forced_up_cause(cluster, subject),
-            (Fitness::Unready, true)
-            | (Fitness::Working | Fitness::MassUnready | Fitness::WithoutAddress | Fitness::Absent, _) => None,
+            (Cause::MissingPods | Cause::FalseCondition, false) => {
+                match backend?.origin.as_ref().and_then(|origin| origin.unready.as_ref()) {
+                    None | Some(Reason::NoReadyEndpoint { .. }) => Some("no ready pod".to_owned()),
+                    Some(reason) => Some(reason.to_string()),
+                }
+            }
+            (Cause::BelowMinimum, false) => backend?.shortfall(),
+            (Cause::Waiting, true) => self.forced_up_cause(cluster, subject),
+            (Cause::MissingPods | Cause::FalseCondition | Cause::BelowMinimum, true)
+            | (Cause::Waiting, false)
+            | (Cause::Lost | Cause::LastResort | Cause::Held | Cause::NoAddress | Cause::Absent, _) => None,
         }
     }
 
@@ -276,19 +313,25 @@ fn directive_cause(verb: &str, directive: &Directive) -> String {
     cause
 }
 
-/// Returns a cause that fits all changes into or out of the state `fault`.
-fn general_cause(fault: Fitness, is_recovery: bool) -> &'static str {
-    let (failure, recovery) = match fault {
-        Fitness::Working => ("priorities have changed", "priorities have changed"),
-        Fitness::Reserve => ("waiting for returnAfter", "no longer in reserve"),
-        Fitness::MassUnready => ("most services became unready at once", "the cluster is no longer listed last"),
-        Fitness::Drained => ("drained, or weight 0", "no longer drained"),
-        Fitness::Failing => ("addresses fail their probes", "addresses pass their probes"),
-        Fitness::Unready => ("routes, gateways or pods are not ready", "ready"),
-        Fitness::WithoutAddress => ("no load balancer address", "the load balancer has an address"),
-        Fitness::Absent => ("deleted, or no longer published", "added"),
+/// Returns a text that fits all changes with the direction and the cause of `change`.
+fn general_cause(change: &ServingChange) -> &'static str {
+    let (failure, recovery) = match change.cause {
+        None | Some(Cause::LastResort) => ("priorities have changed", "priorities have changed"),
+        Some(Cause::Waiting) => ("waiting for returnAfter", "no longer in reserve"),
+        Some(Cause::BelowMinimum) => ("too few ready pods", "no longer in reserve"),
+        Some(Cause::Lost) => ("no other cluster reaches its load balancer", "its load balancer is reached again"),
+        Some(Cause::Held) => ("most services became unready at once", "the cluster is no longer listed last"),
+        Some(Cause::Drained) => ("drained, or weight 0", "no longer drained"),
+        Some(Cause::FalseCondition) if change.is_same_cause => {
+            ("routes or gateways are not ready", "requests succeed despite a false condition")
+        }
+        Some(Cause::FalseCondition) => ("routes or gateways are not ready", "ready"),
+        Some(Cause::FailedProbe) => ("addresses fail their probes", "addresses pass their probes"),
+        Some(Cause::MissingPods) => ("pods of the application or its gateway are not ready", "ready"),
+        Some(Cause::NoAddress) => ("no load balancer address", "the load balancer has an address"),
+        Some(Cause::Absent) => ("deleted, or no longer published", "added"),
     };
-    if is_recovery { recovery } else { failure }
+    if change.is_recovery { recovery } else { failure }
 }
 
 /// Returns the Service or the route of a name, or its Gateway if the change concerns a whole candidate set.

@@ -4,11 +4,10 @@ use strum::VariantArray;
 
 use super::Control;
 use crate::directives::TrackedDirective;
-use crate::history::NameState;
+use crate::ladder::{NameStandings, NameState};
 use crate::load::SheddingCounts;
 use crate::metrics::Scrape;
 use crate::model::{Category, Moment};
-use crate::table::Standings;
 
 /// Adds the current metrics of `control`, the server's central state, to a Prometheus scrape.
 pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
@@ -20,7 +19,7 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
         scrape.gauge("signpost_names", "Services and host names by state.", &[("state", state.label())], count);
     }
     let help = "Names with several clusters, of which only one works.";
-    scrape.gauge("signpost_names_on_last_cluster", help, &[], census.count(Standings::is_on_last_cluster));
+    scrape.gauge("signpost_names_on_last_cluster", help, &[], census.count(NameStandings::is_on_last_cluster));
     for &category in Category::VARIANTS.iter().filter(|category| category.is_omission()) {
         let help = "Names and addresses of services omitted from answers, by reason.";
         scrape.gauge("signpost_names_omitted", help, &[("reason", category.label())], control.notes().count(category));

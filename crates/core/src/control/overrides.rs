@@ -8,16 +8,18 @@ use std::time::Duration;
 
 use super::BalancerNameTracker;
 use super::load_reports::LoadReports;
+use super::name_waits::NameWaits;
 use super::own_targets::{TargetUsers, replace_own_targets};
 use crate::directives::{DirectiveEffect, DirectiveTracker};
-use crate::health::{HealthMonitor, WaitTracker};
+use crate::health::{BalancerNameLookup, HealthMonitor, WaitTracker};
 use crate::index::{Index, ObjectKind};
+use crate::ladder::{Facts, Probes};
 use crate::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingRules};
 use crate::model::{
-    ClusterBackend, ClusterId, Exposure, FederatedKey, FederatedService, Health, Moment, NameProfile, Note, ServiceKey,
+    ClusterBackend, ClusterId, FederatedKey, FederatedService, Health, Moment, NameProfile, Note, ServiceKey,
 };
 use crate::settings::Config;
-use crate::table::{IngressAddresses, Publisher, RuntimeOverrides, backends_in_view};
+use crate::table::{Publisher, RuntimeOverrides, backends_in_view};
 
 /// Runtime state that modifies services before they are served: resolved hostnames, directives, health and load.
 pub(super) struct Overrides {
@@ -39,13 +41,6 @@ pub(super) struct Overrides {
     own_states: BTreeMap<FederatedKey, u64>,
     /// Sets whose hash has changed, so that their other members may have outdated probes, notes or waits.
     pub outdated_sets: BTreeSet<FederatedKey>,
-}
-
-/// Clusters that fail for a name with `returnAfter`, and those that work but have to wait.
-#[derive(Default)]
-struct NameWaits {
-    failing: Vec<ClusterId>,
-    waiting: Vec<ClusterId>,
 }
 
 impl Overrides {
@@ -150,8 +145,7 @@ impl Overrides {
         let profile = service.and_then(|service| self.profile(service, &waits));
         let overrides = RuntimeOverrides {
             shedding: &|cluster| if may_shed { self.shedding_in(cluster, key, backends) } else { Shedding::default() },
-            health: &|backend, address| self.health_of(key, backend, address),
-            is_port_up: &|backend, address| self.is_port_up(key, backend, address),
+            probes: &|backend, address| self.probes_of(key, backend, address),
             is_waiting: &|cluster| waits.waiting.contains(&cluster),
             profile: profile.as_ref(),
         };
@@ -216,6 +210,7 @@ impl Overrides {
             profile.add((drained, shifted_share, forced_up, short_ttl, shedding, is_waiting));
         }
         self.add_own_probes(key, &mut profile);
+        profile.add(self.unproven_requests(key, &service.backends));
         let notes = service.notes.iter().map(|note| (note.cluster.map(|id| id.0), note.category() as u8));
         profile.add(Vec::from_iter(notes));
         Some(profile)
@@ -243,6 +238,21 @@ impl Overrides {
         profile.add(has_own_tcp_probe.then_some(key));
     }
 
+    /// Returns the addresses beside a false condition whose request is not known to succeed. The list is usually empty, so
+    /// that a false condition of a Gateway changes its names without moving them to another set.
+    fn unproven_requests(&self, key: &FederatedKey, backends: &[ClusterBackend]) -> Vec<(u16, IpAddr)> {
+        let mut unproven = Vec::new();
+        let mut probed = self.health.iter().flat_map(|monitor| monitor.addresses_of(key));
+        if !probed.any(|(_, state)| state.sends_request()) {
+            return unproven;
+        }
+        for backend in backends.iter().filter(|backend| Facts::of(backend).has_false_condition) {
+            let addresses = backend.ingress.iter().filter(|ip| !self.probes_of(key, backend, **ip).request_succeeds);
+            unproven.extend(addresses.map(|ip| (backend.cluster.0, *ip)));
+        }
+        unproven
+    }
+
     /// Makes verdicts and lookups of load balancers report the candidate `set` instead of its member `name`.
     fn pass_to_set(&mut self, name: &FederatedKey, set: &FederatedKey, backends: &[ClusterBackend], now: Moment) {
         if let Some(monitor) = &mut self.health {
@@ -265,7 +275,7 @@ impl Overrides {
     }
 
     /// Returns a hash of the state that follows from the gateways, but that each member of a set stores for itself: the targets
-    /// of its own probes, its notes, its loads, and its failures with `returnAfter`. It is equal for all members.
+    /// of its own probes and whether they must refute a condition, its notes, its loads, and its failures with `returnAfter`. It is equal for all members.
     fn hash_own_state(
         &self,
         name: &FederatedKey,
@@ -275,74 +285,20 @@ impl Overrides {
     ) -> u64 {
         let mut hasher = DefaultHasher::new();
         let probed = self.health.iter().flat_map(|monitor| monitor.addresses_of(name));
+        let mut has_own_probes = false;
         for probe in probed.flat_map(|(_, state)| &state.probes) {
             (probe.address, probe.port).hash(&mut hasher);
+            has_own_probes = true;
         }
         for backend in backends {
             backend.overrides.load.hash(&mut hasher);
+            (has_own_probes && Facts::of(backend).has_false_condition).hash(&mut hasher);
             for note in notes.iter().filter(|note| note.cluster == Some(backend.cluster)) {
                 (note.category() as u8, &backend.ingress, &backend.hostnames).hash(&mut hasher);
             }
         }
         waits.failing.hash(&mut hasher);
         hasher.finish()
-    }
-
-    /// Records which clusters fail for a name with `returnAfter`.
-    fn update_waits(
-        &mut self,
-        config: &Config,
-        index: &Index,
-        key: &FederatedKey,
-        backends: &[ClusterBackend],
-        now: Moment,
-    ) -> NameWaits {
-        let mut waits = NameWaits::default();
-        if !self.waits.is_enabled() {
-            return waits;
-        }
-        let return_after = config.return_after(key);
-        for (id, cluster) in config.clusters_with_ids().filter(|(id, _)| index.is_synced(*id)) {
-            let cluster_backends = backends_of(id, backends);
-            let Some(first) = cluster_backends.first().filter(|first| first.is_exported_anywhere()) else {
-                self.waits.forget_failure(&cluster.name, key);
-                continue;
-            };
-            // An operator who forces a cluster up also ends its wait.
-            let wait = if self.directives.backend_effect(key, first).forced_up { Duration::ZERO } else { return_after };
-            let fails = !wait.is_zero() && self.fails(config, key, cluster_backends);
-            let is_mass_unready = index.held_readiness(id) > 0;
-            self.waits.observe(&cluster.name, key, fails || is_mass_unready, wait, now);
-            if fails {
-                waits.failing.push(id);
-            } else if !wait.is_zero() && self.waits.counts(&cluster.name, key, now) {
-                waits.waiting.push(id);
-            }
-        }
-        waits
-    }
-
-    /// Reports whether the `backends` of one cluster fail for the clients outside or inside of the clusters.
-    fn fails(&self, config: &Config, key: &FederatedKey, backends: &[ClusterBackend]) -> bool {
-        self.fails_in_view(config, key, backends, false) || self.fails_in_view(config, key, backends, true)
-    }
-
-    /// Reports whether the `backends` of one cluster fail for the clients inside clusters (`internal`) or outside. They
-    /// fail if the backend for these clients is not ready, or if none of its load balancer's addresses is up.
-    fn fails_in_view(&self, config: &Config, key: &FederatedKey, backends: &[ClusterBackend], internal: bool) -> bool {
-        let in_view = backends_in_view(backends, &config.clusters, internal, &|backend, address| {
-            self.health_of(key, backend, address)
-        });
-        let chosen = &in_view[0];
-        let addresses = IngressAddresses::new(chosen, config.cluster(chosen.cluster));
-        let addresses = if internal { addresses.internal } else { addresses.external };
-        let verdicts = addresses.into_iter().map(|address| {
-            // The chosen backend can be merged from several, which have their own probes.
-            let source = backends.iter().find(|backend| backend.ingress.contains(&address)).unwrap_or(chosen);
-            self.health_of(key, source, address)
-        });
-        let has_no_healthy_address = verdicts.min().is_some_and(|best| best > Health::Up);
-        !chosen.ready || (chosen.exposure == Exposure::LoadBalancer && has_no_healthy_address)
     }
 
     /// Returns the backends that [`publish`](Overrides::publish) selects for the clients inside clusters (`internal`) or
@@ -357,27 +313,30 @@ impl Overrides {
         replace_own_targets(&mut service, index, table);
         self.hostnames.add_addresses(&mut service.backends);
         backends_in_view(&service.backends, &table.config().clusters, internal, &|backend, address| {
-            self.health_of(&service.key, backend, address)
+            self.probes_of(&service.key, backend, address)
         })
     }
 
-    /// Returns the health of an address of the service `key`, as a directive forces it or as the probes find it.
-    fn health_of(&self, key: &FederatedKey, backend: &ClusterBackend, address: IpAddr) -> Health {
-        if self.directives.backend_effect(key, backend).forced_up {
-            return Health::Up;
-        }
+    /// Returns what the probes find at an address of the service `key`, or what a directive forces.
+    pub(super) fn probes_of(&self, key: &FederatedKey, backend: &ClusterBackend, address: IpAddr) -> Probes {
+        let is_forced_up = self.directives.backend_effect(key, backend).forced_up;
         #[cfg(any(test, feature = "test-support"))]
-        if let Some(health) = self.assumed_health.get(&address) {
-            return *health;
+        if !is_forced_up && let Some(health) = self.assumed_health.get(&address) {
+            return Probes::from(*health);
         }
-        let Some(monitor) = &self.health else { return Health::Up };
-        monitor.health_of(key, backend, address, &|backend, address| self.hostnames.hostname_of(backend, address))
-    }
-
-    /// Reports whether the shared TCP probe of an address is up, whatever the service's own probe finds.
-    fn is_port_up(&self, key: &FederatedKey, backend: &ClusterBackend, address: IpAddr) -> bool {
-        let Some(monitor) = &self.health else { return false };
-        monitor.is_port_up(key, backend, address, &|backend, address| self.hostnames.hostname_of(backend, address))
+        let Some(monitor) = &self.health else { return Probes::default() };
+        let lookup_name: &BalancerNameLookup<'_> = &|backend, address| self.hostnames.hostname_of(backend, address);
+        let health = if is_forced_up { Health::Up } else { monitor.health_of(key, backend, address, lookup_name) };
+        let is_up = health == Health::Up;
+        let has_false_condition = Facts::of(backend).has_false_condition;
+        Probes {
+            health,
+            is_port_up: !is_up && monitor.is_port_up(key, backend, address, lookup_name),
+            request_succeeds: is_up
+                && has_false_condition
+                && monitor.request_succeeds(key, backend, address, lookup_name),
+            is_lost: false,
+        }
     }
 
     /// Writes the load and the drain of a whole cluster to the table.
@@ -399,13 +358,6 @@ fn renumber(old_id: ClusterId, old: &Config, new: &Config) -> Option<ClusterId> 
 /// Reports whether a load balancer of the service has a host name instead of addresses.
 fn has_hostnames(service: &FederatedService) -> bool {
     service.backends.iter().any(|backend| !backend.hostnames.is_empty())
-}
-
-/// Returns the part of `backends` that belongs to `cluster`. They must be ordered by cluster.
-fn backends_of(cluster: ClusterId, backends: &[ClusterBackend]) -> &[ClusterBackend] {
-    let start = backends.partition_point(|backend| backend.cluster < cluster);
-    let end = backends.partition_point(|backend| backend.cluster <= cluster);
-    &backends[start..end]
 }
 
 /// Returns the share of one service's answers that are steered away from `cluster` because of load or a gradual drain.

@@ -2,6 +2,7 @@
 
 mod actions;
 mod failovers;
+mod ladder;
 mod latency;
 mod sets;
 mod traffic;

@@ -1,7 +1,7 @@
 //! State of all probed addresses. The monitor requests their probes, casts this instance's votes, and finds the services
 //! whose verdicts have changed.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use super::probe::{Probe, ProbeState, ProbeUpdate, ProberCommand, may_be_probed}
 use super::targets::{BalancerNameLookup, ProbeTargets, belongs_to_another_cluster, probed_ports, probes_of};
 use super::verdict::{AddressVerdict, VoteTally, votes_for_removal};
 use crate::defects::defect;
+use crate::ladder::Facts;
 use crate::location::is_special_purpose;
 use crate::metrics::Scrape;
 use crate::model::health::{Ballot, ListedWait, ProbedAddress, Vote};
@@ -35,6 +36,8 @@ pub struct HealthMonitor {
     addresses_by_service: HashMap<FederatedKey, Vec<ProbedAddress>>,
     /// Failing addresses that do not count for a service, see [`find_ignored`](HealthMonitor::find_ignored).
     ignored: HashMap<FederatedKey, Vec<ProbedAddress>>,
+    /// Names that have a false condition in some cluster. Their answers also depend on whether their requests succeed.
+    doubted: HashSet<FederatedKey>,
     targets: ProbeTargets,
     /// True for IPv4 and for IPv6 once a probe has reached another cluster with that family.
     working_families: [bool; 2],
@@ -205,6 +208,7 @@ impl HealthMonitor {
             addresses: BTreeMap::new(),
             addresses_by_service: HashMap::new(),
             ignored: HashMap::new(),
+            doubted: HashSet::new(),
             targets: ProbeTargets::default(),
             working_families: [false; 2],
             returns: BTreeSet::new(),
@@ -231,6 +235,7 @@ impl HealthMonitor {
         }
         self.addresses_by_service.clear();
         self.ignored.clear();
+        self.doubted.clear();
         self.refused_addresses.clear();
         if health.quorum == QuorumConfig::Local {
             self.ballots = None;
@@ -267,6 +272,11 @@ impl HealthMonitor {
         lookup_name: &BalancerNameLookup<'_>,
         now: Moment,
     ) {
+        if backends.iter().any(|backend| Facts::of(backend).has_false_condition) {
+            self.doubted.insert(key.clone());
+        } else if !self.doubted.is_empty() {
+            self.doubted.remove(key);
+        }
         let wanted = self.wanted_probes(key, backends, lookup_name);
         let addresses = wanted.keys().cloned().collect();
         for (address, probes) in wanted {
@@ -661,6 +671,7 @@ impl HealthMonitor {
         let effects = &mut self.effects;
         let old_health = state.health();
         let old_evidence = state.evidence();
+        let had_worked = state.works();
         let has_new_health = verdict.health != old_health;
         let has_new_vote = vote != state.vote;
         // Another cluster has begun to vote down. Faster probes let this instance confirm or contradict that soon.
@@ -688,7 +699,9 @@ impl HealthMonitor {
             self.transitions[verdict.health as usize] += 1;
             effects.verdicts.push((address.clone(), verdict.health));
         }
-        if has_new_health || (self.failing > 0 && state.evidence() != old_evidence) {
+        let changes_doubt =
+            state.works() != had_worked && address.service.as_ref().is_some_and(|name| self.doubted.contains(name));
+        if has_new_health || changes_doubt || (self.failing > 0 && state.evidence() != old_evidence) {
             effects.services.extend(state.services.iter().map(|key| (**key).clone()));
         }
 
@@ -812,6 +825,19 @@ impl HealthMonitor {
             has_shared_probe = true;
         }
         has_shared_probe
+    }
+
+    /// Reports whether an IP address of a backend has HTTP or gRPC probes, and all that count succeed here or for a voter.
+    pub fn request_succeeds(
+        &self,
+        key: &FederatedKey,
+        backend: &ClusterBackend,
+        ip: IpAddr,
+        lookup_name: &BalancerNameLookup<'_>,
+    ) -> bool {
+        let states = self.counted_states(key, backend, ip, lookup_name);
+        let mut requests = states.filter(|state| state.probes.iter().any(Probe::reaches_application)).peekable();
+        requests.peek().is_some() && requests.all(AddressState::works)
     }
 
     /// Reports whether the verdict on an address affects the answers for `service`.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::defects::defect;
-use crate::model::probe_spec::{ProbeMethod, ProbeSpec};
+use crate::model::probe_spec::{ProbeMethod, ProbeSpec, RequestKind};
 use crate::model::{Label, Moment};
 use crate::random::Random;
 use crate::settings::{HealthConfig, MAX_DEFAULT_INTERVAL, ProbeThresholds};
@@ -53,6 +53,12 @@ impl Probe {
     /// Reports whether the probe sends a TLS handshake or a request after connecting.
     pub fn sends_request(&self) -> bool {
         self.spec.as_ref().is_some_and(|spec| matches!(spec.method, ProbeMethod::Request(_)))
+    }
+
+    /// Reports whether the probe sends an HTTP or gRPC request. A gateway can complete a TLS handshake by itself.
+    pub fn reaches_application(&self) -> bool {
+        let method = self.spec.as_ref().map(|spec| &spec.method);
+        matches!(method, Some(ProbeMethod::Request(request)) if request.kind != RequestKind::Handshake)
     }
 
     /// Returns the interval, timeout and thresholds. The probe's own settings take precedence over `config`.

@@ -275,6 +275,10 @@ pub struct HostOrigin {
     /// True unless the application or its gateway is known to have no ready endpoint. If no backend of the host name is
     /// ready, answers prefer those with endpoints.
     pub has_endpoints: bool,
+    /// True if the backend has endpoints, but the status of a route or Gateway reports a fault.
+    pub has_false_condition: bool,
+    /// True if the backend has endpoints, but a port or the rule for most requests does not work.
+    pub has_failing_part: bool,
     /// Ports 80 and 443, as far as the load balancer of a Service with a host name has them. Probes prefer them to the first
     /// port, which on a gateway is often for health checks.
     pub web_ports: Vec<NonZeroU16>,

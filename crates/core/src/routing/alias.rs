@@ -8,8 +8,8 @@ use std::net::IpAddr;
 
 use super::affinity::rendezvous_score;
 use super::order::draw_weighted;
-use super::selection::RequestedRecords;
 use super::{Omission, Scratch, Selection, ServiceView, VisibleCandidate};
+use crate::ladder::Family;
 use crate::random::{Draws, Random};
 
 /// Inputs that decide between equally good clusters if the answer can contain only one.
@@ -22,7 +22,7 @@ pub struct TieBreaker<'r> {
 impl Scratch {
     /// Returns the rule that selects the clusters among which [`ServiceView::select_first`] chooses.
     pub(super) fn alias_selection(&self) -> Selection {
-        Selection::among(&self.candidates, RequestedRecords::Targets, |_| true)
+        Selection::among(&self.candidates, Family::Better, |_| true)
     }
 }
 

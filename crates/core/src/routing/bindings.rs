@@ -1,9 +1,9 @@
 //! Service bindings of an answer, and the address hints of each band (RFC 9460).
 
 use super::order::WeightedAddress;
-use super::selection::RequestedRecords;
 use super::view::in_band;
 use super::{AddressSource, Band, Scratch, Selection, ServiceView, VisibleCandidate};
+use crate::ladder::Family;
 use crate::random::Random;
 use crate::table::entry::BindingEntry;
 
@@ -29,7 +29,7 @@ impl<'a> ServiceView<'a> {
         if scratch.has_aliases {
             return None;
         }
-        let selection = Selection::among(&scratch.candidates, RequestedRecords::Targets, |_| true);
+        let selection = Selection::among(&scratch.candidates, Family::Better, |_| true);
         let selected = scratch.candidates.iter().filter(|candidate| selection.includes(&candidate.state));
         let first = selected.clone().next()?;
         let binding =

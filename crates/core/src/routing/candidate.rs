@@ -2,15 +2,15 @@
 
 use std::num::NonZero;
 
-use super::ladder::{Rank, Step};
 use super::order::AddressOrder;
 use super::selection::CandidateState;
 use super::{Band, Selection};
+use crate::ladder::{Family, Standing};
 use crate::load::Shedding;
 use crate::location::{DistanceRank, Proximity};
 use crate::model::{ClusterId, Health};
 use crate::table::ServiceEntry;
-use crate::table::entry::{AddressSpans, CandidateEntry, IngressHealth, PerFamily, flag, routing_flag};
+use crate::table::entry::{AddressSpans, CandidateEntry, PerFamily, flag, routing_flag};
 
 /// One cluster's addresses and state for a service, as far as they are visible to the querying client.
 #[derive(Clone, Copy)]
@@ -61,8 +61,9 @@ impl VisibleCandidate {
     ) -> VisibleCandidate {
         let pods = proximity.reaches_pods && candidate.has(flag::PODS);
         let pods = if pods { NonZero::new(candidate.pods_at()) } else { None };
-        // Health and aliases only concern ingress addresses.
-        let mut health = IngressHealth::default();
+        // Probes and aliases only concern ingress addresses.
+        let mut is_ingress = false;
+        let mut suspect = [0; 2];
         let mut aliases = None;
         let addresses = if let Some(at) = pods {
             entry.pods(at.get()).addresses()
@@ -71,8 +72,9 @@ impl VisibleCandidate {
         } else if proximity.distance == DistanceRank::OWN_CLUSTER && !candidate.is_behind_gateway() {
             candidate.cluster_ips()
         } else {
+            is_ingress = true;
             if candidate.has_ingress_details() {
-                health = candidate.health();
+                suspect = candidate.suspect_counts();
                 aliases = candidate.aliases_at();
             }
             candidate.ingress()
@@ -80,15 +82,13 @@ impl VisibleCandidate {
 
         let state = CandidateState {
             band: Band::new(proximity.distance, false),
-            ready: pods.is_some() || candidate.has(flag::READY),
-            drained: candidate.weight() == 0,
-            reserve: candidate.has_routing_flag(routing_flag::RESERVE | routing_flag::LAST_RESORT),
+            standing: Standing::WORKING,
+            ready: true,
+            drained: false,
             // Clients resolve an alias for both families.
             ipv4: addresses.v4.count > 0 || aliases.is_some(),
             ipv6: addresses.v6.count > 0 || aliases.is_some(),
-            down: health.down,
-            ranks: [Rank::BEST; 3],
-            follows: [Rank::BEFORE_ALL; 3],
+            down: PerFamily::default(),
             omitted: None,
         };
         let mut visible = VisibleCandidate {
@@ -104,52 +104,31 @@ impl VisibleCandidate {
             ports: candidate.ports_at(),
             pods,
             addresses,
-            suspect: health.suspect,
+            suspect,
             unresponsive,
             aliases,
         };
-        if !state.ready || state.drained || state.reserve || is_held || health != IngressHealth::default() {
-            visible.set_ranks(candidate.has_routing_flag(routing_flag::HAS_ENDPOINTS), is_held, health.port_up);
+        if !candidate.has_no_fault() || is_held || !state.has_address() {
+            visible.set_standing(candidate, is_ingress, is_held);
         }
         visible
     }
 
-    /// Places a candidate that is not simply working on the ladder.
+    /// Places a candidate that is not simply working on the ladder. `is_ingress` is true if the client gets the load balancer.
     #[cold]
-    fn set_ranks(&mut self, has_endpoints: bool, is_held: bool, port_up: PerFamily) {
-        // A family without addresses gets the ranks of the other one.
-        let (rank_v4, follows_v4) = self.family_ranks(self.state.ipv4, has_endpoints, is_held, port_up);
-        let (rank_v6, follows_v6) = self.family_ranks(!self.state.ipv6, has_endpoints, is_held, port_up);
-        self.state.ranks = [rank_v4, rank_v6, rank_v4.min(rank_v6)];
-        self.state.follows = [follows_v4, follows_v6, follows_v4.max(follows_v6)];
-    }
-
-    /// Returns the rank of the IPv4 (`v4`) or IPv6 addresses, and the worst rank behind which answers still list them.
-    #[inline]
-    fn family_ranks(&self, v4: bool, has_endpoints: bool, is_held: bool, port_up: PerFamily) -> (Rank, Rank) {
-        let CandidateState { ready, drained, reserve, down, .. } = self.state;
-        // Clients resolve an alias for both families.
-        let is_suspect = if self.aliases.is_some() { self.is_suspect() } else { self.is_suspect_in(v4) };
-        let health = if down.has(v4) {
-            Health::Down
-        } else if is_suspect {
-            Health::Suspect
-        } else {
-            Health::Up
-        };
-
-        let is_degraded = (ready || has_endpoints) && (health == Health::Up || port_up.has(v4));
-        let rank = match (ready, health) {
-            (true, Health::Up) if drained || reserve || is_held => Rank::new(Step::Reserve, drained),
-            (true, Health::Up) => Rank::new(Step::Working, drained),
-            _ if is_degraded => Rank::new(Step::Degraded, drained),
-            (true, Health::Suspect) => Rank::new(Step::Suspect, drained),
-            (true, Health::Down) => Rank::new(Step::Failing, drained),
-            (false, _) => Rank::unready(health, drained),
-        };
-        // Suspect and held addresses may well work, so clients that try all addresses get them last.
-        let follows = ready && !drained && (health == Health::Suspect || health == Health::Up && !reserve);
-        (rank, if follows { Rank::new(Step::Reserve, true) } else { Rank::BEFORE_ALL })
+    fn set_standing(&mut self, candidate: CandidateEntry, is_ingress: bool, is_held: bool) {
+        let mut facts = if is_ingress { candidate.facts() } else { candidate.facts_inside() };
+        facts.is_held = is_held;
+        if !self.state.has_address() {
+            facts.ipv4 = None;
+            facts.ipv6 = None;
+        }
+        let [ipv4, ipv6] =
+            [facts.ipv4, facts.ipv6].map(|probes| probes.is_some_and(|probes| probes.health == Health::Down));
+        self.state.standing = facts.standing();
+        self.state.ready = facts.is_ready();
+        self.state.drained = facts.is_drained;
+        self.state.down = PerFamily { ipv4, ipv6 };
     }
 
     /// Reports whether `selection` includes the candidate, and it has IPv4 (`v4`) or IPv6 addresses.
@@ -215,12 +194,12 @@ impl VisibleCandidate {
         self.suspect_count(v4) > 0 && self.healthy_count(v4) == 0
     }
 
-    /// Reports whether this is the client's own cluster, and it is ready, not drained, not overloaded, and has no
+    /// Reports whether this is the client's own cluster, and it is available, not overloaded, and has no
     /// suspect address. False for pods of headless Services, whose clients need the pods of all clusters.
     pub fn is_working_own_cluster(&self) -> bool {
-        let CandidateState { band, ready, drained, reserve, down, .. } = self.state;
-        let is_healthy = !down.any() && self.suspect == [0; 2];
-        band == Band::OWN_CLUSTER && ready && !drained && !reserve && is_healthy && self.pods.is_none()
+        let CandidateState { band, standing, .. } = &self.state;
+        let is_available = standing.is_available(Family::Ipv4) && standing.is_available(Family::Ipv6);
+        *band == Band::OWN_CLUSTER && is_available && self.suspect == [0; 2] && self.pods.is_none()
     }
 
     /// Reports whether this is the client's [working own cluster](Self::is_working_own_cluster), and it has an address.

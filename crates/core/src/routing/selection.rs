@@ -1,6 +1,6 @@
 //! Bands, and the rules that select the candidates for an answer. All functions are pure.
 
-use super::ladder::{Rank, Step};
+use crate::ladder::{self, Cause, Family, Rank, Ranks, Standing};
 use crate::location::DistanceRank;
 use crate::settings::FamilyRule;
 use crate::table::entry::PerFamily;
@@ -46,51 +46,40 @@ impl Band {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CandidateState {
     pub band: Band,
-    /// True if the cluster has a ready endpoint of the service. It is always true if the client gets the pod addresses of a
-    /// headless Service, because those include only ready pods.
+    pub standing: Standing,
+    /// True if the cluster's objects show no fault. It is always true if the client gets the pod addresses of a headless
+    /// Service, because those include only ready pods.
     pub ready: bool,
     /// True if the cluster's weight for this service is 0, so that it should get no traffic.
     pub drained: bool,
-    /// True if the cluster is below `min-ready`, waits to return, or is in a last group of only `addresses`.
-    pub reserve: bool,
     pub ipv4: bool,
     pub ipv6: bool,
     /// Address families (IPv4, IPv6) in which all addresses of this cluster are down.
     pub down: PerFamily,
-    /// Ranks for IPv4, for IPv6, and the better one of both. A family without addresses has the rank of the other one.
-    pub(super) ranks: [Rank; 3],
-    /// Worst rank behind which answers still list the candidate, in the same order as `ranks`.
-    pub(super) follows: [Rank; 3],
     /// Reason why the candidate takes no part in the answers. `ipv4` and `ipv6` are then false.
     pub(super) omitted: Option<Omission>,
 }
 
 impl CandidateState {
-    /// Returns the rank of the better address family.
-    #[inline]
-    pub fn rank(&self) -> Rank {
-        self.ranks[RequestedRecords::Targets as usize]
-    }
-
     pub(super) fn omit(&mut self, reason: Omission) {
         self.ipv4 = false;
         self.ipv6 = false;
         self.omitted = Some(reason);
     }
 
-    /// Returns the reason why other candidates rank better.
-    pub(super) fn fault(&self) -> Omission {
-        self.fault_for(RequestedRecords::Targets)
-    }
-
-    fn fault_for(&self, requested: RequestedRecords) -> Omission {
-        match self.ranks[requested as usize].step() {
+    /// Returns the reason why other candidates rank better in a family.
+    pub(super) fn fault(&self, family: Family) -> Omission {
+        match self.standing.cause(family) {
             _ if !self.ready => Omission::NotReady,
-            _ if self.is_down(requested) => Omission::Down,
-            _ if self.drained => Omission::Drained,
-            Step::Working | Step::Reserve if self.reserve => Omission::Reserve,
-            Step::Working | Step::Reserve => Omission::MassUnready,
-            Step::Degraded | Step::Suspect | Step::Failing => Omission::Suspect,
+            Some(Cause::MissingPods | Cause::FalseCondition) => Omission::NotReady,
+            Some(Cause::FailedProbe) if self.is_down(family) => Omission::Down,
+            Some(Cause::FailedProbe) => Omission::Suspect,
+            Some(Cause::Drained) => Omission::Drained,
+            Some(Cause::Held) => Omission::MassUnready,
+            Some(Cause::Lost) => Omission::Lost,
+            Some(Cause::LastResort | Cause::BelowMinimum | Cause::Waiting) => Omission::Reserve,
+            Some(Cause::NoAddress | Cause::Absent) => Omission::NoAddress,
+            None => Omission::Standby,
         }
     }
 
@@ -105,29 +94,13 @@ impl CandidateState {
     }
 
     #[inline]
-    fn is_down(&self, requested: RequestedRecords) -> bool {
+    fn is_down(&self, family: Family) -> bool {
         let down = self.down;
-        match requested {
-            RequestedRecords::Ipv4 => down.ipv4,
-            RequestedRecords::Ipv6 => down.ipv6,
-            RequestedRecords::Targets => down.any() & (down.ipv4 | !self.ipv4) & (down.ipv6 | !self.ipv6),
+        match family {
+            Family::Ipv4 => down.ipv4,
+            Family::Ipv6 => down.ipv6,
+            Family::Better => down.any() & (down.ipv4 | !self.ipv4) & (down.ipv6 | !self.ipv6),
         }
-    }
-}
-
-/// Kind of records that a query requests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RequestedRecords {
-    Ipv4,
-    Ipv6,
-    /// Targets of SRV records, with the addresses of both families.
-    Targets,
-}
-
-impl RequestedRecords {
-    #[inline]
-    pub fn family(v4: bool) -> RequestedRecords {
-        if v4 { RequestedRecords::Ipv4 } else { RequestedRecords::Ipv6 }
     }
 }
 
@@ -151,6 +124,8 @@ pub enum Omission {
     Suspect,
     /// Most services of the cluster became unready at once.
     MassUnready,
+    /// No other voter reaches the load balancer of this instance's own cluster.
+    Lost,
     /// The cluster is below `min-ready`, waits to return, or is in a last group of only `addresses`.
     Reserve,
     /// Another group of the `order` is active.
@@ -161,16 +136,18 @@ pub enum Omission {
     NoAddress,
     /// The name has no AAAA records, because an available cluster has only IPv4.
     Ipv6Withheld,
+    /// The name has no AAAA records, because IPv4 works and all IPv6 addresses fail.
+    Ipv6Failing,
     /// The client could prefer the address to that of its own cluster (RFC 6724).
     OwnClusterPreferred,
 }
 
 /// Rule that selects the candidates (clusters that have the service) for an answer.
 ///
-/// The candidates with the best [rank](Rank) are selected. Some others [follow](CandidateState::follows) in later bands.
+/// The candidates with the best [rank](Rank) are selected. Some others [follow](Standing::is_listed) in later bands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Selection {
-    requested: RequestedRecords,
+    family: Family,
     best: Rank,
     /// True if the addresses of a selected candidate are down.
     has_down: bool,
@@ -178,22 +155,17 @@ pub struct Selection {
 
 impl Selection {
     /// Returns the rule that picks an answer's clusters from those `candidates` that have an address and satisfy `has`.
-    pub fn among<T: AsRef<CandidateState>>(
-        candidates: &[T],
-        requested: RequestedRecords,
-        has: impl Fn(&T) -> bool,
-    ) -> Selection {
+    pub fn among<T: AsRef<CandidateState>>(candidates: &[T], family: Family, has: impl Fn(&T) -> bool) -> Selection {
         let mut ranks = RankSet::default();
         for candidate in candidates.iter().filter(|candidate| candidate.as_ref().has_address() && has(candidate)) {
-            ranks.add(candidate.as_ref(), requested);
+            ranks.add(candidate.as_ref(), family);
         }
-        ranks.selection(requested)
+        ranks.selection(family)
     }
 
     #[inline(always)]
     pub fn includes(self, candidate: &CandidateState) -> bool {
-        let at = self.requested as usize;
-        candidate.has_address() && (candidate.ranks[at] <= self.best || self.best <= candidate.follows[at])
+        candidate.has_address() && candidate.standing.is_listed(self.family, self.best)
     }
 
     /// Returns the reason why the answer omits a candidate, or `None` if it is selected.
@@ -201,7 +173,7 @@ impl Selection {
         if !candidate.has_address() {
             return candidate.omitted.or(Some(Omission::NoAddress));
         }
-        (!self.includes(candidate)).then(|| candidate.fault_for(self.requested))
+        (!self.includes(candidate)).then(|| candidate.fault(self.family))
     }
 
     /// Reports whether the answer includes down candidates, because there are no better ones.
@@ -211,26 +183,26 @@ impl Selection {
     }
 }
 
-/// Ranks that occur among a service's clusters, as [bits](Rank::bit).
+/// Ranks that occur among a service's clusters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct RankSet {
-    all: u16,
+    all: Ranks,
     /// Ranks of the clusters whose addresses are down.
-    down: u16,
+    down: Ranks,
 }
 
 impl RankSet {
     #[inline]
-    fn add(&mut self, candidate: &CandidateState, requested: RequestedRecords) {
-        let bit = candidate.ranks[requested as usize].bit();
-        self.all |= bit;
-        self.down |= if candidate.is_down(requested) { bit } else { 0 };
+    fn add(&mut self, candidate: &CandidateState, family: Family) {
+        let rank = candidate.standing.rank(family);
+        self.all.insert_if(true, rank);
+        self.down.insert_if(candidate.is_down(family), rank);
     }
 
     #[inline]
-    fn selection(self, requested: RequestedRecords) -> Selection {
-        let best = Rank::best_of(self.all);
-        Selection { requested, best, has_down: self.down & best.bit() != 0 }
+    fn selection(self, family: Family) -> Selection {
+        let best = self.all.best();
+        Selection { family, best, has_down: self.down.contains(best) }
     }
 }
 
@@ -239,8 +211,7 @@ impl RankSet {
 pub struct CandidateSummary {
     /// Address families (IPv4, IPv6) in which at least one of the service's clusters has an address.
     any: PerFamily,
-    /// `ipv4` is true if some available cluster has only IPv4 addresses; `ipv6` likewise. A cluster is available if it is
-    /// ready, not drained and not down.
+    /// `ipv4` is true if some [available](Standing::is_available) cluster has only IPv4 addresses; `ipv6` likewise.
     sole: PerFamily,
     /// Address families of the client's own cluster if answers [keep the client there](Self::keep_client_in), else none.
     own_families: PerFamily,
@@ -263,14 +234,13 @@ impl CandidateSummary {
         if candidate.has_address() {
             self.any.ipv4 |= candidate.ipv4;
             self.any.ipv6 |= candidate.ipv6;
-            let eligible = candidate.ready & !candidate.drained & !candidate.reserve;
-            self.sole.ipv4 |= eligible & !candidate.ipv6 & !candidate.down.ipv4;
-            self.sole.ipv6 |= eligible & !candidate.ipv4 & !candidate.down.ipv6;
+            self.sole.ipv4 |= candidate.standing.is_available(Family::Ipv4) & !candidate.ipv6;
+            self.sole.ipv6 |= candidate.standing.is_available(Family::Ipv6) & !candidate.ipv4;
             if candidate.ipv4 {
-                self.ipv4.add(candidate, RequestedRecords::Ipv4);
+                self.ipv4.add(candidate, Family::Ipv4);
             }
             if candidate.ipv6 {
-                self.ipv6.add(candidate, RequestedRecords::Ipv6);
+                self.ipv6.add(candidate, Family::Ipv6);
             }
             self.add_band(candidate.band);
         }
@@ -305,9 +275,10 @@ impl CandidateSummary {
         !v4 && self.keeps_client()
     }
 
-    /// Reports whether the name lacks A or AAAA records only because the client's own cluster lacks that family.
+    /// Reports whether the name lacks A or AAAA records only as long as a failure lasts, or the client's own cluster works.
     pub fn hides_family(self, rule: FamilyRule) -> bool {
-        [true, false].into_iter().any(|v4| self.family_omission(v4, rule) == Some(Omission::OwnClusterPreferred))
+        let mut omissions = [true, false].into_iter().filter_map(|v4| self.family_omission(v4, rule));
+        omissions.any(|omission| matches!(omission, Omission::OwnClusterPreferred | Omission::Ipv6Failing))
     }
 
     #[inline]
@@ -363,7 +334,7 @@ impl CandidateSummary {
     #[inline]
     pub fn selection(self, v4: bool) -> Selection {
         let ranks = if v4 { self.ipv4 } else { self.ipv6 };
-        ranks.selection(RequestedRecords::family(v4))
+        ranks.selection(Family::new(v4))
     }
 
     /// Returns whether the name `SERVICE.NAMESPACE.ZONE` has A records, and whether it has AAAA records.
@@ -379,6 +350,8 @@ impl CandidateSummary {
             Some(Omission::NoAddress)
         } else if !v4 && self.withholds_ipv6(rule) {
             Some(Omission::Ipv6Withheld)
+        } else if !v4 && ladder::withholds_failing_ipv6(self.ipv4.all.best(), self.ipv6.all.best()) {
+            Some(Omission::Ipv6Failing)
         } else if self.keeps_client() && !self.own_families.has(v4) {
             Some(Omission::OwnClusterPreferred)
         } else {
@@ -399,6 +372,8 @@ impl CandidateSummary {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ladder::{Facts, Pods, Probes};
+    use crate::model::Health;
 
     struct NamedCandidate(&'static str, CandidateState);
 
@@ -414,21 +389,25 @@ mod tests {
         let state = |text: &'static str| {
             let ready = text.contains('r');
             let drained = text.contains('d');
-            let rank = |works| {
-                let step = if drained { Step::Reserve } else { Step::Working };
-                Rank::new(if ready && works { step } else { Step::Failing }, drained)
+            let probes = |up, down| match (text.contains(up), text.contains(down)) {
+                (_, true) => Some(Health::Down.into()),
+                (has_address, false) => has_address.then(Probes::default),
             };
-            let ranks = [text.contains('4'), text.contains('6'), text.contains(['4', '6'])].map(rank);
+            let facts = Facts {
+                pods: if ready { Pods::Ready } else { Pods::Missing },
+                is_drained: drained,
+                ipv4: probes('4', 'x'),
+                ipv6: probes('6', 'y'),
+                ..Facts::default()
+            };
             CandidateState {
                 band: Band::new(DistanceRank::ELSEWHERE, false),
+                standing: facts.standing(),
                 ready,
                 drained,
-                reserve: false,
-                ipv4: text.contains(['4', 'x']),
-                ipv6: text.contains(['6', 'y']),
+                ipv4: facts.ipv4.is_some(),
+                ipv6: facts.ipv6.is_some(),
                 down: PerFamily { ipv4: text.contains('x'), ipv6: text.contains('y') },
-                ranks,
-                follows: [Rank::BEFORE_ALL; 3],
                 omitted: None,
             }
         };
@@ -448,11 +427,11 @@ mod tests {
             (&["rx6", "ry4", "r4"], &["rx6", "ry4", "r4"], false),
             (&["rxy", "r4", "d4"], &["r4"], false),
             (&["rxy", "rx"], &["rxy", "rx"], true),
-            (&["rx", "4"], &["rx", "4"], true),
+            (&["rx", "4"], &["rx"], true),
             (&["rx", "rd4"], &["rd4"], false),
         ] {
             let candidates = candidates(list);
-            let selection = Selection::among(&candidates, RequestedRecords::Targets, |_| true);
+            let selection = Selection::among(&candidates, Family::Better, |_| true);
             let selected: Vec<&str> = candidates.iter().filter(|c| selection.includes(&c.1)).map(|c| c.0).collect();
             assert_eq!((&selected[..], selection.fails_open()), (expected, fails_open), "{list:?}");
         }
@@ -474,6 +453,11 @@ mod tests {
             (&["r46", "r4", "ry"], (true, false), (true, true)),
             (&["r46", "r4", "6"], (true, false), (true, true)),
             (&["4", "6"], (true, true), (true, true)),
+            // IPv4 works, and all IPv6 addresses fail.
+            (&["r4y", "r4y"], (true, false), (true, false)),
+            (&["rd4", "6"], (true, false), (true, false)),
+            (&["r4y", "r46"], (true, true), (true, true)),
+            (&["rxy"], (true, true), (true, true)),
             (&["r6", "r"], (false, true), (false, true)),
             (&["r"], (false, false), (false, false)),
             (&[], (false, false), (false, false)),

@@ -2,11 +2,10 @@
 
 use std::cmp::Ordering;
 
-use super::ladder::Rank;
-use super::selection::RequestedRecords;
 use super::view::in_band;
 use super::{Scratch, Selection, ServiceView, VisibleCandidate};
 use crate::dns::wire::record::MAX_RRSET_OCTETS;
+use crate::ladder::Family;
 use crate::random::Random;
 use crate::table::ServiceEntry;
 use crate::table::entry::{Host, PortEntry, flag};
@@ -235,7 +234,9 @@ impl<'a> ServiceView<'a> {
             // Without a ready cluster, the answer has all clusters anyway.
             if let Some(last) = last {
                 state.band = last.later_by(1);
-                state.follows = [if state.drained { Rank::BEFORE_ALL } else { Rank::NONE }; 3];
+                if !state.drained {
+                    state.standing.list_always();
+                }
             }
         }
         summary.set_bands(candidates.iter().map(|candidate| &candidate.state));
@@ -252,14 +253,13 @@ impl<'a> ServiceView<'a> {
 
     #[inline]
     fn is_starting(&self, candidate: &VisibleCandidate) -> bool {
-        !candidate.has(flag::READY) && self.entry.ports(candidate.ports).is_starting()
+        !candidate.state.ready && self.entry.ports(candidate.ports).is_starting()
     }
 
     /// Returns the service's SRV records for the requested ports, or `None` if there are none.
     pub fn find_targets(&self, requested: RequestedPorts<'a>, scratch: &Scratch) -> Option<Targets<'a>> {
-        let selection = Selection::among(&scratch.candidates, RequestedRecords::Targets, |candidate| {
-            self.has_port(candidate, &requested)
-        });
+        let selection =
+            Selection::among(&scratch.candidates, Family::Better, |candidate| self.has_port(candidate, &requested));
         let selected = scratch.candidates.iter().filter(|candidate| selection.includes(&candidate.state));
         // A weight that is already known cannot change the scale, which saves the search for the port.
         let mut known = 0;

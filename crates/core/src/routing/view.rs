@@ -3,7 +3,7 @@
 use std::hint::cold_path;
 
 use super::candidate::{SUSPECT_PENALTY, UNRESPONSIVE_PENALTY};
-use super::ladder::keep_active_group;
+use super::group::keep_active_group;
 use super::order::{AddressOrder, WeightedAddress};
 use super::selection::CandidateSummary;
 use super::{Band, Omission, Selection, VisibleCandidate};
@@ -14,7 +14,7 @@ use crate::location::{DistanceRank, Proximity, Selectors};
 use crate::model::ClusterId;
 use crate::random::Random;
 use crate::settings::{FamilyRule, MAX_CLUSTERS};
-use crate::table::entry::{CandidateEntry, Host, PortList, ServiceSettings, flag, routing_flag};
+use crate::table::entry::{CandidateEntry, Host, PortList, ServiceSettings, flag};
 use crate::table::{AnswerLimits, ClientContext, ClusterState, MIN_TTL, PinnedTable, ServiceEntry, Zone};
 
 /// Service as one client sees it, from outside or from inside a cluster. The clusters that the client can use are collected
@@ -199,10 +199,7 @@ impl<'a> ServiceView<'a> {
     /// Reports whether only a maintenance page has the name, while the cluster that serves it may be one that is not synced.
     fn awaits_other_clusters(&self) -> bool {
         self.table.has_unsynced_clusters()
-            && self
-                .entry
-                .candidates_for(self.selectors)
-                .all(|candidate| candidate.has_routing_flag(routing_flag::LAST_RESORT))
+            && self.entry.candidates_for(self.selectors).all(CandidateEntry::is_last_resort)
     }
 
     #[inline(always)]
@@ -255,8 +252,8 @@ fn drain_shortens_ttl(entry: ServiceEntry<'_>, cluster_states: &[ClusterState]) 
         if state.has_short_ttl() {
             return true;
         }
-        has_drained |= candidate.has(flag::READY) && state.is_drained();
-        has_other |= candidate.has(flag::READY) && !state.is_drained() && candidate.weight() > 0;
+        has_drained |= candidate.is_ready() && state.is_drained();
+        has_other |= candidate.is_ready() && !state.is_drained() && candidate.weight() > 0;
     }
     has_drained && !has_other
 }

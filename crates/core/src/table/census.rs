@@ -1,23 +1,25 @@
-//! Numbers of names by the states of their clusters, and the changes of these states. Few combinations occur, so a question
-//! about all names costs the same for any number of names.
+//! Numbers of names by the [standings](NameStandings) of their clusters, and the changes of these. Few combinations occur, so
+//! a question about all names costs the same for any number of names.
 
 use std::collections::BTreeMap;
 
 use super::ServiceEntry;
-use super::entry::{CandidateEntry, UNLISTED, flag, routing_flag};
-use crate::history::NameState;
-use crate::model::{ClusterId, FederatedKey};
+use super::entry::{CandidateEntry, UNLISTED, flag};
+use super::troubles::TroubleLog;
+use crate::ladder::{Cause, Family, Member, NameStandings, NameState, Rank};
+use crate::model::{ClusterId, FederatedKey, sorted_unique};
 
-/// Number of names for each combination of states. A Service counts once for each of its zones.
+/// Number of names for each combination of facts. A Service counts once for each of its zones.
 #[derive(Debug)]
 pub struct Census {
-    /// Combinations as the entries have them, without the states of whole clusters.
-    counts: BTreeMap<Standings, usize>,
+    counts: BTreeMap<StoredName, usize>,
     clusters: Vec<WholeCluster>,
     /// Changes since the last call of `Publisher::take_serving_changes`; `None`: they are not recorded.
     pub(super) changes: Option<Vec<ServingChange>>,
+    pub(super) troubles: TroubleLog,
     /// Buffers for the old and the new entry of a name.
-    buffers: [Standings; 2],
+    stored: [StoredName; 2],
+    standings: [NameStandings; 2],
 }
 
 /// State that a cluster has for all its names.
@@ -29,33 +31,24 @@ pub(super) struct WholeCluster {
     pub is_mass_unready: bool,
 }
 
-/// States of the clusters of one name, sorted by cluster.
+/// Clusters of one name as its entry has them, without the states of whole clusters.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Standings(Vec<Standing>);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Standing {
-    cluster: ClusterId,
-    fitness: Fitness,
-    group: u16,
+struct StoredName {
+    /// Number of the name's orders; 0: the name has no entry.
+    order_count: usize,
+    members: Vec<Member>,
 }
 
-/// State of one cluster for one name, best first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fitness {
-    Working,
-    /// Below `min-ready`, or waiting to return.
-    Reserve,
-    /// Most services of the cluster became unready at once.
-    MassUnready,
-    /// The weight is 0. This is the last state in which the cluster could serve.
-    Drained,
-    /// All addresses are suspect or down.
-    Failing,
-    Unready,
-    WithoutAddress,
-    /// The cluster does not have the name.
-    Absent,
+/// Entry that changes: that of a name, or that of a candidate set.
+pub(super) struct ChangedEntry<'a> {
+    /// Hash of the entry's key in the name map.
+    pub hash: u64,
+    /// Number of the names that use the entry.
+    pub names: usize,
+    /// Content before the change; `None`: the entry is new.
+    pub old: Option<ServiceEntry<'a>>,
+    /// Content after the change; `None`: the entry is removed.
+    pub new: Option<ServiceEntry<'a>>,
 }
 
 /// Change in which a cluster stops or starts serving some names.
@@ -63,8 +56,10 @@ pub enum Fitness {
 pub struct ServingChange {
     pub cluster: ClusterId,
     pub is_recovery: bool,
-    /// State that begins, or that a recovery ends. `Working`: only the order has changed.
-    pub fault: Fitness,
+    /// Fault that begins, or that a recovery ends. `None`: only the order has changed.
+    pub cause: Option<Cause>,
+    /// True if the fault remains, and only a probe's result has changed what it means.
+    pub is_same_cause: bool,
     /// Name or candidate set; `None`: the state of the whole cluster has changed.
     pub key: Option<FederatedKey>,
     pub names: usize,
@@ -72,37 +67,72 @@ pub struct ServingChange {
     pub is_standby: bool,
     /// True if the names are down afterwards.
     pub is_down: bool,
+    /// Clusters that serve the names afterwards, in the orders that list `cluster`. One can appear several times.
+    pub destinations: Vec<ClusterId>,
+    /// Maintenance page that replaces the clusters of such an order.
+    pub maintenance_page: Option<ClusterId>,
+}
+
+/// Numbers of a cluster's names that another cluster can serve. Names for which the cluster is drained do not count.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ReplaceableNames {
+    pub total: usize,
+    /// Those for which the cluster is degraded or worse.
+    pub failing: usize,
 }
 
 impl Census {
     pub(super) fn new(clusters: usize) -> Census {
-        let clusters = vec![WholeCluster::default(); clusters];
-        Census { counts: BTreeMap::new(), clusters, changes: None, buffers: Default::default() }
+        Census {
+            counts: BTreeMap::new(),
+            clusters: vec![WholeCluster::default(); clusters],
+            changes: None,
+            troubles: TroubleLog::default(),
+            stored: Default::default(),
+            standings: Default::default(),
+        }
     }
 
     /// Returns the number of names whose clusters meet a condition.
-    pub fn count(&self, condition: impl Fn(&Standings) -> bool) -> usize {
-        let matching = self.counts.iter().filter(|(standings, _)| condition(&standings.within(&self.clusters)));
-        matching.map(|(_, names)| names).sum()
+    pub fn count(&self, condition: impl Fn(&NameStandings) -> bool) -> usize {
+        let mut standings = NameStandings::default();
+        let mut total = 0;
+        for (name, count) in &self.counts {
+            name.rank(&self.clusters, &mut standings);
+            if condition(&standings) {
+                total += count;
+            }
+        }
+        total
     }
 
-    pub(super) fn standings(&self, entry: ServiceEntry<'_>) -> Standings {
-        let mut standings = Standings::default();
-        standings.read(Some(entry));
-        standings.within(&self.clusters)
+    pub fn replaceable_names(&self, cluster: ClusterId) -> ReplaceableNames {
+        ReplaceableNames {
+            total: self.count(|name| is_replaceable(name, cluster)),
+            failing: self.count(|name| is_replaceable(name, cluster) && !name.standing(cluster).step().can_serve()),
+        }
     }
 
-    /// Records that a number of `names` change from the first entry to the second. `None`: they have no entry.
-    pub(super) fn record(
-        &mut self,
-        entries: [Option<ServiceEntry<'_>>; 2],
-        names: usize,
-        key: impl Fn() -> Option<FederatedKey>,
-    ) {
-        let Census { counts, clusters, changes, buffers: [old, new] } = self;
-        old.read(entries[0]);
-        new.read(entries[1]);
-        if old == new || names == 0 {
+    pub(super) fn standings(&self, entry: ServiceEntry<'_>) -> NameStandings {
+        let mut name = StoredName::default();
+        let mut standings = NameStandings::default();
+        name.read(Some(entry));
+        name.rank(&self.clusters, &mut standings);
+        standings
+    }
+
+    /// Records the change of an entry. `key` returns its name or candidate set.
+    pub(super) fn record(&mut self, entry: ChangedEntry<'_>, key: impl Fn() -> Option<FederatedKey>) {
+        let Census { counts, clusters, changes, troubles, stored: [old, new], standings: [before, after] } = self;
+        let names = entry.names;
+        old.read(entry.old);
+        new.read(entry.new);
+        if old == new {
+            return;
+        }
+        new.rank(clusters, after);
+        troubles.record(entry.hash, after);
+        if names == 0 {
             return;
         }
 
@@ -114,187 +144,153 @@ impl Census {
         }
         if let Some(count) = counts.get_mut(new) {
             *count += names;
-        } else if !new.0.is_empty() {
+        } else if entry.new.is_some() {
             counts.insert(new.clone(), names);
         }
 
         let Some(changes) = changes else { return };
-        old.apply(clusters);
-        new.apply(clusters);
-        for change in old.changes_to(new, names) {
-            if clusters[change.cluster.index()].is_synced {
-                changes.push(ServingChange { key: key(), ..change });
-            }
+        old.rank(clusters, before);
+        for change in changes_between(before, after, clusters, names) {
+            changes.push(ServingChange { key: key(), ..change });
         }
     }
 
     /// Changes the state of a whole cluster.
     pub(super) fn update_cluster(&mut self, cluster: ClusterId, update: impl FnOnce(&mut WholeCluster)) {
-        let before = self.clusters.clone();
+        let old_clusters = self.clusters.clone();
         update(&mut self.clusters[cluster.index()]);
-        if !before[cluster.index()].is_synced || before == self.clusters {
+        if !old_clusters[cluster.index()].is_synced || old_clusters == self.clusters {
             return;
         }
         let Some(changes) = &mut self.changes else { return };
-        for (standings, names) in &self.counts {
-            changes.extend(standings.within(&before).changes_to(&standings.within(&self.clusters), *names));
+        let [before, after] = &mut self.standings;
+        for (name, names) in &self.counts {
+            name.rank(&old_clusters, before);
+            name.rank(&self.clusters, after);
+            changes.extend(changes_between(before, after, &self.clusters, *names));
         }
     }
 }
 
-impl Standings {
-    /// Returns the state of the name, or `None` if no cluster has it.
-    pub fn state(&self) -> Option<NameState> {
-        let (best, group) = self.active()?;
-        if !best.can_serve() {
-            return Some(NameState::Down);
-        }
-        let has_moved = self.0.iter().any(|standing| standing.group <= group && standing.fitness > best);
-        Some(if has_moved { NameState::FailedOver } else { NameState::Serving })
-    }
+fn is_replaceable(name: &NameStandings, cluster: ClusterId) -> bool {
+    name.is_expected_from(cluster) && name.has_alternative_to(cluster)
+}
 
-    /// Reports whether only one of several clusters could serve the name.
-    pub fn is_on_last_cluster(&self) -> bool {
-        self.0.len() > 1 && self.0.iter().filter(|standing| standing.fitness.can_serve()).count() == 1
-    }
-
-    /// Reports whether a cluster gets traffic and can serve it.
-    pub fn is_served_by(&self, cluster: ClusterId) -> bool {
-        let Some(standing) = self.get(cluster) else { return false };
-        standing.fitness.can_serve() && self.active() == Some((standing.fitness, standing.group))
-    }
-
-    pub fn fitness(&self, cluster: ClusterId) -> Fitness {
-        self.get(cluster).map_or(Fitness::Absent, |standing| standing.fitness)
-    }
-
-    fn get(&self, cluster: ClusterId) -> Option<&Standing> {
-        self.0.binary_search_by_key(&cluster, |standing| standing.cluster).ok().map(|index| &self.0[index])
-    }
-
-    /// Returns the state and the group of the clusters that get the traffic.
-    fn active(&self) -> Option<(Fitness, u16)> {
-        self.0.iter().map(|standing| (standing.fitness, standing.group)).min()
-    }
-
-    fn fitness_by_cluster(&self) -> impl Iterator<Item = (ClusterId, Fitness)> {
-        self.0.iter().map(|standing| (standing.cluster, standing.fitness))
-    }
-
-    /// Returns the changes without their key. A cluster that takes over from a failed one gets no change of its own.
-    fn changes_to<'a>(&'a self, new: &'a Standings, names: usize) -> impl Iterator<Item = ServingChange> {
-        let added = new.0.iter().filter(|standing| self.get(standing.cluster).is_none());
-        // If no cluster has another state, only their groups can differ.
-        let is_reordered = self.fitness_by_cluster().eq(new.fitness_by_cluster());
-        self.0.iter().chain(added).filter_map(move |&Standing { cluster, .. }| {
-            let before = self.fitness(cluster);
-            let after = new.fitness(cluster);
-            if before == after && !is_reordered {
-                return None;
-            }
-            let served = self.is_served_by(cluster);
-            let serves = new.is_served_by(cluster);
-            let starts_or_stops_working = before != after && before.min(after) == Fitness::Working;
-            if served == serves && !starts_or_stops_working {
-                return None;
-            }
-            Some(ServingChange {
-                cluster,
-                is_recovery: if is_reordered { serves } else { after < before },
-                fault: if is_reordered { Fitness::Working } else { before.max(after) },
-                key: None,
-                names,
-                is_standby: !served && !serves,
-                is_down: new.state() == Some(NameState::Down),
-            })
-        })
-    }
-
-    /// Replaces the content by the clusters of `entry`. Those without a load balancer count only if no cluster has one, and a
-    /// maintenance page only if it is alone.
+impl StoredName {
+    /// Replaces the content by the clusters of `entry`. Those without a load balancer count only if no cluster has one.
     fn read(&mut self, entry: Option<ServiceEntry<'_>>) {
-        self.0.clear();
+        self.members.clear();
+        self.order_count = 0;
         let Some(entry) = entry.map(ServiceEntry::complete) else { return };
-        let mut best_class = (true, true);
-        for candidate in entry.candidates() {
-            let is_listed = candidate.group() != UNLISTED || entry.has_client_rules();
-            if candidate.has(flag::IMPORT) || !is_listed {
-                continue;
-            }
-
-            // Only the candidates of the lowest class count.
-            let class = (candidate.has_routing_flag(routing_flag::LAST_RESORT), !candidate.has(flag::EXPOSED));
-            if class > best_class {
-                continue;
-            }
-            if class < best_class {
-                best_class = class;
-                self.0.clear();
-            }
-
-            let standing =
-                Standing { cluster: candidate.cluster(), fitness: fitness(candidate), group: candidate.group() };
-            // A cluster has two candidates if clients inside and outside get different addresses. The worse one counts,
-            // unless it has no address.
-            match self.0.last_mut().filter(|last| last.cluster == standing.cluster) {
-                None => self.0.push(standing),
-                Some(last) if last.fitness.max(standing.fitness) == Fitness::WithoutAddress => {
-                    *last = standing.min(*last);
-                }
-                Some(last) => *last = standing.max(*last),
+        self.order_count = entry.order_count();
+        for order in 0..self.order_count {
+            let listed = entry.candidates_in_order(order).filter(is_listed_backend);
+            let has_load_balancer =
+                listed.clone().any(|candidate| candidate.has(flag::EXPOSED) && !candidate.is_last_resort());
+            for candidate in listed.filter(|candidate| candidate.has(flag::EXPOSED) || !has_load_balancer) {
+                let facts = if candidate.has(flag::EXPOSED) { candidate.facts() } else { candidate.facts_inside() };
+                self.add(Member { order: order as u8, cluster: candidate.cluster(), group: candidate.group(), facts });
             }
         }
     }
 
-    /// Returns a copy that includes the states of whole `clusters`.
-    fn within(&self, clusters: &[WholeCluster]) -> Standings {
-        let mut standings = self.clone();
-        standings.apply(clusters);
-        standings
-    }
-
-    /// Lowers the state of each cluster to the one that it has for all its names.
-    fn apply(&mut self, clusters: &[WholeCluster]) {
-        for standing in &mut self.0 {
-            let whole_cluster = match clusters[standing.cluster.index()] {
-                WholeCluster { is_drained: true, .. } => Fitness::Drained,
-                WholeCluster { is_mass_unready: true, .. } => Fitness::MassUnready,
-                WholeCluster { .. } => Fitness::Working,
-            };
-            standing.fitness = standing.fitness.max(whole_cluster);
+    fn add(&mut self, member: Member) {
+        match self.members.last_mut() {
+            // A cluster has two candidates if clients inside and outside of clusters get different addresses.
+            Some(last) if (last.order, last.cluster) == (member.order, member.cluster) => {
+                last.facts = last.facts.of_both_views(member.facts);
+            }
+            Some(_) | None => self.members.push(member),
         }
     }
-}
 
-impl Fitness {
-    fn can_serve(self) -> bool {
-        self <= Fitness::Drained
+    /// Adds the states of the whole `clusters`, and writes the result to `standings`.
+    fn rank(&self, clusters: &[WholeCluster], standings: &mut NameStandings) {
+        let members = self.members.iter().copied().map(|mut member| {
+            let whole_cluster = clusters[member.cluster.index()];
+            member.facts.is_drained |= whole_cluster.is_drained;
+            member.facts.is_held = whole_cluster.is_mass_unready;
+            member
+        });
+        standings.set(members, self.order_count);
     }
 }
 
-fn fitness(candidate: CandidateEntry) -> Fitness {
-    let addresses = candidate.ingress();
-    let has_address = addresses.v4.count + addresses.v6.count > 0;
-    if candidate.has(flag::EXPOSED) && !has_address && candidate.aliases_at().is_none() {
-        Fitness::WithoutAddress
-    } else if !candidate.has(flag::READY | flag::PODS) {
-        Fitness::Unready
-    } else if has_address && candidate.has_ingress_details() && all_addresses_fail(candidate) {
-        Fitness::Failing
-    } else if candidate.weight() == 0 {
-        Fitness::Drained
-    } else if candidate.has_routing_flag(routing_flag::RESERVE) {
-        Fitness::Reserve
-    } else {
-        Fitness::Working
-    }
+fn is_listed_backend(candidate: &CandidateEntry) -> bool {
+    candidate.group() != UNLISTED && !candidate.has(flag::IMPORT)
 }
 
-/// Reports whether the candidate has no ingress address that is neither suspect nor down.
-fn all_addresses_fail(candidate: CandidateEntry) -> bool {
-    let health = candidate.health();
-    let addresses = candidate.ingress();
-    let ipv4_fails = health.down.ipv4 || u32::from(health.suspect[0]) == addresses.v4.count;
-    let ipv6_fails = health.down.ipv6 || u32::from(health.suspect[1]) == addresses.v6.count;
-    ipv4_fails && ipv6_fails
+/// Returns the changes of a number of `names`, without their key. A cluster that takes over from a failed one gets no change
+/// of its own, and neither does a maintenance page.
+fn changes_between(
+    before: &NameStandings,
+    after: &NameStandings,
+    clusters: &[WholeCluster],
+    names: usize,
+) -> Vec<ServingChange> {
+    let mut changed = Vec::new();
+    for cluster in before.clusters().chain(after.clusters()).map(|member| member.cluster) {
+        if !changed.contains(&cluster) && severity(before, cluster) != severity(after, cluster) {
+            changed.push(cluster);
+        }
+    }
+    // A cluster with `addresses` gets its names from the first lists of the others.
+    let is_first_list = changed.iter().any(|cluster| !clusters[cluster.index()].is_synced);
+    // If no cluster has another standing, only their groups can differ.
+    let is_reordered = changed.is_empty();
+    if is_reordered {
+        changed = sorted_unique(after.clusters().map(|member| member.cluster));
+    }
+
+    let mut changes = Vec::new();
+    for cluster in changed.into_iter().filter(|cluster| clusters[cluster.index()].is_synced) {
+        let (old_rank, old_cause) = severity(before, cluster);
+        let (new_rank, new_cause) = severity(after, cluster);
+        let served = before.served_orders(cluster);
+        let serves = after.served_orders(cluster);
+        let starts_or_stops_working = old_cause.is_none() != new_cause.is_none();
+        if (served == serves && !starts_or_stops_working) || (is_first_list && old_cause == Some(Cause::Absent)) {
+            continue;
+        }
+        let is_recovery = if is_reordered { serves > served } else { (new_rank, new_cause) < (old_rank, old_cause) };
+        let cause = if is_recovery { old_cause } else { new_cause };
+        let mut change = ServingChange {
+            cluster,
+            is_recovery,
+            cause: if is_reordered { None } else { cause },
+            is_same_cause: old_cause == new_cause,
+            key: None,
+            names,
+            is_standby: served == 0 && serves == 0,
+            is_down: after.state() == Some(NameState::Down),
+            destinations: Vec::new(),
+            maintenance_page: None,
+        };
+        change.find_destinations(before, after);
+        changes.push(change);
+    }
+    changes
+}
+
+/// Returns the rank and the cause by which the history judges a cluster. Lower values are better.
+fn severity(name: &NameStandings, cluster: ClusterId) -> (Rank, Option<Cause>) {
+    let standing = name.standing(cluster);
+    (standing.rank(Family::Ipv4), standing.cause(Family::Ipv4))
+}
+
+impl ServingChange {
+    /// Records where the clients of the orders that list the cluster go `after` the change.
+    fn find_destinations(&mut self, before: &NameStandings, after: &NameStandings) {
+        for destination in after.destinations() {
+            let mut members = before.clusters().chain(after.clusters());
+            if !members.any(|member| member.cluster == self.cluster && member.order == destination.order) {
+                continue;
+            }
+            if destination.facts.is_last_resort {
+                self.maintenance_page = Some(destination.cluster);
+            } else {
+                self.destinations.push(destination.cluster);
+            }
+        }
+    }
 }

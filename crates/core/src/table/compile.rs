@@ -1,24 +1,24 @@
 //! Compilation of a federated service into its entry of the table. This is the only place where cluster data,
 //! configuration, health and load are combined.
 
-use std::borrow::Cow;
 use std::net::IpAddr;
 
 use super::entry::{
-    CandidateParts, ClientGroup, Encoder, HostParts, IngressHealth, MAX_CANDIDATE_ADDRESSES, PerFamily, Place,
-    ServiceSettings, UNLISTED, flag, routing_flag,
+    CandidateParts, ClientGroup, Encoder, HostParts, MAX_CANDIDATE_ADDRESSES, Place, ServiceSettings, UNLISTED, flag,
+    routing_flag,
 };
+use super::judged::{JudgedAddresses, ProbeLookup};
 use super::map::NameKey;
 use super::name_checker::NameChecker;
 use super::ready_ports::ReadyPorts;
-use super::views::backends_in_view;
+use super::views::{backends_in_view, source_of};
 use super::{AnswerLimits, IngressAddresses, MIN_TTL, ServicePolicy, Zone};
-use crate::defects::defect;
 use crate::dns::names::Name;
+use crate::ladder::{Facts, Probes};
 use crate::load::Shedding;
 use crate::model::{
-    AnnotationOverrides, ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, Grade, Health,
-    NameProfile, Note, Port, Reason, sorted_unique,
+    AnnotationOverrides, ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, NameProfile, Note,
+    Port, Reason, sorted_unique,
 };
 use crate::settings::{self, ClientRule, ClientSelector, ClusterConfig, Config, OrderEntry, TrafficOrder, Visibility};
 
@@ -26,10 +26,8 @@ use crate::settings::{self, ClientRule, ClientSelector, ClusterConfig, Config, O
 pub struct RuntimeOverrides<'a> {
     /// Load shedding of the service in each cluster.
     pub shedding: &'a dyn Fn(ClusterId) -> Shedding,
-    /// Health of each external address of a backend.
-    pub health: &'a dyn Fn(&ClusterBackend, IpAddr) -> Health,
-    /// True for a failing address whose TCP probe is up, so that only the service's own probe fails.
-    pub is_port_up: &'a dyn Fn(&ClusterBackend, IpAddr) -> bool,
+    /// Results of the probes of each external address of a backend.
+    pub probes: &'a ProbeLookup<'a>,
     /// True for a cluster that waits to return after a failure (`returnAfter`).
     pub is_waiting: &'a dyn Fn(ClusterId) -> bool,
     /// Profile of a host name that includes these overrides; `None`: the name shares no entry.
@@ -40,8 +38,7 @@ impl RuntimeOverrides<'_> {
     /// Overrides without load shedding, with all addresses up.
     pub const NONE: RuntimeOverrides<'static> = RuntimeOverrides {
         shedding: &|_| Shedding { fraction: 0, overloaded: false },
-        health: &|_, _| Health::Up,
-        is_port_up: &|_, _| false,
+        probes: &|_, _| Probes::default(),
         is_waiting: &|_| false,
         profile: None,
     };
@@ -103,8 +100,8 @@ impl BackendRules<'_> {
         if !has_several {
             return None;
         }
-        let external = backends_in_view(self.backends, self.clusters, false, self.overrides.health);
-        let internal = backends_in_view(self.backends, self.clusters, true, self.overrides.health);
+        let external = backends_in_view(self.backends, self.clusters, false, self.overrides.probes);
+        let internal = backends_in_view(self.backends, self.clusters, true, self.overrides.probes);
         let mut selected = Vec::new();
         for (external, internal) in external.into_iter().zip(internal) {
             if external == internal {
@@ -115,16 +112,6 @@ impl BackendRules<'_> {
             }
         }
         Some(selected)
-    }
-
-    /// Returns the backend from which `backend`, which may be merged from several gateways, has an address.
-    fn source_of<'b>(&'b self, backend: &'b ClusterBackend, address: IpAddr) -> &'b ClusterBackend {
-        // Only the backends of host names have an origin, and only these are merged.
-        if backend.origin.is_none() {
-            return backend;
-        }
-        let mut in_cluster = self.backends.iter().filter(|source| source.cluster == backend.cluster);
-        in_cluster.find(|source| source.ingress.contains(&address)).unwrap_or(backend)
     }
 
     /// Returns the place of a backend in `order`. Its priority splits the group of the order.
@@ -151,12 +138,6 @@ impl BackendRules<'_> {
         let mut flags = 0;
         if share.is_some() {
             flags |= routing_flag::SHARE;
-        }
-        if backend.grade() == Grade::Doubtful {
-            flags |= routing_flag::HAS_ENDPOINTS;
-        }
-        if backend.is_below_minimum || (self.overrides.is_waiting)(backend.cluster) {
-            flags |= routing_flag::RESERVE;
         }
         if is_fixed {
             flags |= routing_flag::FIXED;
@@ -190,13 +171,14 @@ impl BackendRules<'_> {
             encoder.push(&parts);
             return;
         }
-        let (ingress, health) = self.apply_health(backend, external, parts.aliases);
+        let judged = self.judge(backend, external, parts.aliases);
         encoder.push(&CandidateParts {
             clients: ClientGroup::External,
-            ingress: &ingress,
-            health,
+            ingress: &judged.addresses,
+            facts: judged.facts,
+            suspect_counts: judged.suspect_counts,
             // External clients only get the host name if an address is published. They use no clusterIPs and pods.
-            aliases: if ingress.is_empty() { &[] } else { parts.aliases },
+            aliases: if external.is_empty() { &[] } else { parts.aliases },
             cluster_ips: &[],
             hosts: &[],
             pod_addresses: &[],
@@ -207,26 +189,20 @@ impl BackendRules<'_> {
         }
     }
 
-    /// Returns the backend's `addresses` [ordered by health](order_by_health), and a summary of their health.
-    fn apply_health<'i>(
-        &self,
-        backend: &ClusterBackend,
-        addresses: &'i [IpAddr],
-        aliases: &[Name],
-    ) -> (Cow<'i, [IpAddr]>, IngressHealth) {
-        let RuntimeOverrides { health, is_port_up, .. } = self.overrides;
-        let (addresses, mut health) = order_by_health(
-            addresses,
-            |address| health(self.source_of(backend, address), address),
-            |address| is_port_up(self.source_of(backend, address), address),
-        );
+    /// Returns those of a backend's `addresses` that answers may contain, with the facts for the clients that get them.
+    fn judge<'i>(&self, backend: &ClusterBackend, addresses: &'i [IpAddr], aliases: &[Name]) -> JudgedAddresses<'i> {
+        let RuntimeOverrides { probes, is_waiting, .. } = self.overrides;
+        let facts = Facts { is_waiting: is_waiting(backend.cluster), ..Facts::of(backend) };
+        let mut judged = JudgedAddresses::new(facts, addresses, |address| {
+            probes(source_of(self.backends, backend, address), address)
+        });
         if !aliases.is_empty() {
-            // Clients resolve an alias for both families, so it is down only if all addresses are.
-            let down = !addresses.is_empty() && addresses.iter().all(|address| health.down.has(address.is_ipv4()));
-            health.down = PerFamily { ipv4: down, ipv6: down };
-            health.port_up = PerFamily { ipv4: health.port_up.any(), ipv6: health.port_up.any() };
+            // Clients resolve an alias for both families, so the best address of either counts.
+            let best = judged.facts.ipv4.into_iter().chain(judged.facts.ipv6).min_by_key(Probes::preference);
+            judged.facts.ipv4 = best;
+            judged.facts.ipv6 = best;
         }
-        (addresses, health)
+        judged
     }
 }
 
@@ -317,9 +293,10 @@ impl Compiler {
                 place,
                 other_places: &vec![place; client_rules.len()],
                 drain_share: 0,
-                flags: flag::READY | flag::IMPORT,
+                flags: flag::IMPORT,
                 shedding: Shedding::default(),
-                health: IngressHealth::default(),
+                facts: Facts::default(),
+                suspect_counts: [0; 2],
                 aliases: &[],
                 ingress: &[],
                 cluster_ips: &import.addresses,
@@ -393,9 +370,6 @@ impl Compiler {
         let headless = backend.cluster_address == ClusterAddress::Headless;
 
         let mut flags = names.name_flags(&[cluster.name.as_bytes()]);
-        if backend.ready {
-            flags |= flag::READY;
-        }
         if exposed {
             flags |= flag::EXPOSED;
         }
@@ -413,7 +387,7 @@ impl Compiler {
         // If all addresses of a load balancer are undeclared, its host name is not published either.
         let has_only_undeclared = internal.is_empty() && !self.ingress.undeclared.is_empty();
         let aliases = if uses_cname && !has_only_undeclared { names.aliases(backend) } else { Vec::new() };
-        let (ingress, health) = rules.apply_health(backend, internal, &aliases);
+        let judged = rules.judge(backend, internal, &aliases);
 
         let other_places: Vec<Place> =
             rules.client_rules.iter().map(|rule| rules.place(backend, Some(&rule.order))).collect();
@@ -425,9 +399,10 @@ impl Compiler {
             drain_share: backend.drain_share,
             flags,
             shedding: (overrides.shedding)(backend.cluster),
-            health,
+            facts: judged.facts,
+            suspect_counts: judged.suspect_counts,
             aliases: &aliases,
-            ingress: &ingress,
+            ingress: &judged.addresses,
             cluster_ips: &self.cluster_ips,
             is_behind_gateway: backend.is_behind_gateway() || cluster.source.has_addresses(),
             ports: if names.zone.has_hosts() { &[] } else { ports },
@@ -461,50 +436,6 @@ fn collect_cluster_ips(backend: &ClusterBackend, cluster_ips: &mut Vec<IpAddr>) 
             }
         }
     }
-}
-
-/// Sorts the addresses of each family so that the suspect ones come last, and summarises their health. Addresses
-/// that are confirmed to be down are omitted, unless their whole family is down. In a family without a working address,
-/// those that still accept connections replace the others.
-fn order_by_health(
-    addresses: &[IpAddr],
-    health: impl Fn(IpAddr) -> Health,
-    is_port_up: impl Fn(IpAddr) -> bool,
-) -> (Cow<'_, [IpAddr]>, IngressHealth) {
-    if addresses.iter().all(|&address| health(address) == Health::Up) {
-        return (Cow::Borrowed(addresses), IngressHealth::default());
-    }
-    let verdicts: Vec<Health> = addresses.iter().map(|&address| health(address)).collect();
-    let mut ordered = Vec::with_capacity(addresses.len());
-    let mut summary = IngressHealth::default();
-    for v4 in [true, false] {
-        let with_health = addresses.iter().copied().zip(verdicts.iter().copied());
-        let family = with_health.filter(|(address, _)| address.is_ipv4() == v4);
-        let has_working = family.clone().any(|(_, health)| health == Health::Up);
-        let port_up = !has_working && family.clone().any(|(address, _)| is_port_up(address));
-        summary.port_up.set(v4, port_up);
-
-        let usable = family.filter(|(address, _)| !port_up || is_port_up(*address));
-        let up = append_with_health(&mut ordered, usable.clone(), Health::Up);
-        let suspect = append_with_health(&mut ordered, usable.clone(), Health::Suspect);
-        summary.suspect[usize::from(!v4)] = suspect.min(MAX_CANDIDATE_ADDRESSES.saturating_sub(up)) as u8;
-        if up + suspect == 0 && !defect!(EmptyAnswer) {
-            let down = append_with_health(&mut ordered, usable, Health::Down);
-            summary.down.set(v4, down > 0);
-        }
-    }
-    (Cow::Owned(ordered), summary)
-}
-
-/// Appends those of `addresses` to `ordered` that have the `wanted` health. Returns their number.
-fn append_with_health(
-    ordered: &mut Vec<IpAddr>,
-    addresses: impl Iterator<Item = (IpAddr, Health)>,
-    wanted: Health,
-) -> usize {
-    let before = ordered.len();
-    ordered.extend(addresses.filter(|(_, health)| *health == wanted).map(|(address, _)| address));
-    ordered.len() - before
 }
 
 /// Returns a service's own answer settings, such as its TTL, or `None` if they equal the defaults of its zone.

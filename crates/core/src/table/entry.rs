@@ -6,8 +6,7 @@
 //!
 //! Comments write names as `H.C.S.N.Z`: hostname of a pod, cluster, service, namespace, zone.
 //!
-//! The ladder ranks clusters in five steps from working to failing (`routing::ladder`). An address is suspect if its health
-//! is between up and down.
+//! An address is suspect if its health is between up and down.
 //!
 //! Numbers are little-endian, offsets count from the start of the entry, and lengths in octets are in parentheses.
 //!
@@ -16,7 +15,7 @@
 //! ```text
 //! head         name length (1), kind (1), number of candidates (2), zone (1), labels of `S.N` or of a host name
 //! settings     only with WITH_SETTINGS: TTL (4), limits of external and internal answers (3 each), sticky (1)
-//! candidates   25 octets each: imports first, then ordered by cluster
+//! candidates   27 octets each: imports first, then ordered by cluster
 //! data         for each candidate: new port lists, aliases, addresses, pods
 //! client rules only with CLIENT_RULES, for each entry of `clients`: bit of its selector (1), and a place for each
 //!              candidate; then their number (1)
@@ -34,6 +33,7 @@
 //!              21  group (2): lower numbers get the traffic first, and UNLISTED gets none
 //!              23  share of answers that a gradual drain has moved away, in 255ths (1)
 //!              24  routing flags (1), see `routing_flag`
+//!              25  facts for the ladder (2), see `facts.rs`
 //!
 //! aliases      only with ALIASES: names in wire form, then their total length (2); the addresses follow
 //! addresses    ingress IPv4, clusterIP IPv4, ingress IPv6, clusterIP IPv6
@@ -74,6 +74,7 @@ mod bindings;
 mod candidate;
 mod compact;
 mod encoder;
+mod facts;
 mod gateways;
 mod pods;
 mod port_comparison;
@@ -84,12 +85,13 @@ use std::num::NonZero;
 
 pub(crate) use bindings::BindingEntry;
 pub(super) use candidate::RuntimeState;
-pub(crate) use candidate::{CandidateEntry, IngressHealth, PerFamily, Place, UNLISTED, flag, routing_flag};
+pub(crate) use candidate::{CandidateEntry, PerFamily, Place, UNLISTED, flag, routing_flag};
 pub(super) use encoder::{CandidateParts, ClientGroup, Encoder, HostParts, MAX_CANDIDATE_ADDRESSES};
 pub(crate) use gateways::GatewaySpans;
 pub(crate) use pods::{Host, PodList};
 pub(crate) use ports::{PortEntry, PortList};
 
+use self::facts::StoredFacts;
 use super::AnswerLimits;
 use super::map::{entry_name, name_end};
 use crate::dns::names::{names_equal, octets_at, split_first_name};
@@ -98,7 +100,7 @@ use crate::model::{ClusterId, Protocol};
 use crate::settings::AnswerMode;
 
 /// Encoded length in octets of a candidate (one cluster that has the service), without its addresses and ports.
-const CANDIDATE_OCTETS: usize = 25;
+const CANDIDATE_OCTETS: usize = 27;
 
 // Offsets of fields within the head of an entry.
 const KIND_AT: usize = 1;
@@ -117,6 +119,7 @@ const SUSPECTS_AT: usize = 19;
 const GROUP_AT: usize = 21;
 const DRAIN_SHARE_AT: usize = 23;
 const ROUTING_FLAGS_AT: usize = 24;
+const FACTS_AT: usize = 25;
 
 /// Maximum number of candidates (clusters) of a uniform service, the common case that is stored in a compact layout.
 pub(crate) const MAX_UNIFORM_CANDIDATES: usize = 8;
@@ -141,7 +144,7 @@ const WITH_STATES: u8 = 1 << 5;
 const WITH_UNREADY: u8 = 1 << 6;
 /// Bit that marks a cluster as not ready in its 16-bit state in the compact layout. The other bits hold its [`Shedding`].
 const UNREADY: u16 = 1 << 15;
-/// Bit in the same state: the load balancer is down, so only the cluster's own clients get the cluster.
+/// Bit in the same state: the load balancer does not work, so only the cluster's own clients get the cluster.
 const INGRESS_DOWN: u16 = 1 << 14;
 /// Flag in an entry's `kind` octet: the service has settings, such as a TTL, that differ from those of its zone.
 const WITH_SETTINGS: u8 = 1 << 4;
@@ -209,16 +212,39 @@ impl<'a> ServiceEntry<'a> {
         if selectors == 0 || !self.has_client_rules() {
             return None;
         }
+        let mut rules = self.client_rules().enumerate();
+        rules.find(|(_, rule)| selectors >> rule[0] & 1 != 0).map(|(n, rule)| (n, rule[1..].as_chunks().0))
+    }
+
+    /// Returns the encoded entries of `clients`. The entry must [have some](ServiceEntry::has_client_rules).
+    #[inline]
+    fn client_rules(self) -> std::slice::Chunks<'a, u8> {
         let (count, rest) = self.0.split_last().expect("an entry has a head");
         let size = 1 + Place::OCTETS * self.len();
-        let mut rules = rest[rest.len() - size * usize::from(*count)..].chunks(size).enumerate();
-        rules.find(|(_, rule)| selectors >> rule[0] & 1 != 0).map(|(n, rule)| (n, rule[1..].as_chunks().0))
+        rest[rest.len() - size * usize::from(*count)..].chunks(size)
+    }
+
+    /// Returns the number of the name's orders: one for the key `order`, and one for each entry of `clients`.
+    pub(super) fn order_count(self) -> usize {
+        1 + if self.has_client_rules() { self.client_rules().len() } else { 0 }
+    }
+
+    /// Returns the candidates with their places in one of the [orders](ServiceEntry::order_count).
+    pub(super) fn candidates_in_order(self, order: usize) -> impl Iterator<Item = CandidateEntry> + Clone + use<'a> {
+        let rule = order.checked_sub(1).and_then(|position| self.client_rules().nth(position));
+        self.candidates_with(rule.map_or(&[], |rule| rule[1..].as_chunks().0))
     }
 
     /// Returns the candidates with their places for a client that `selectors` match.
     #[inline(always)]
     pub(crate) fn candidates_for(self, selectors: Selectors) -> impl Iterator<Item = CandidateEntry> + use<'a> {
-        let mut places = self.client_rule(selectors).unwrap_or_default().1.iter();
+        self.candidates_with(self.client_rule(selectors).unwrap_or_default().1)
+    }
+
+    /// Returns the candidates with these `places`, or with their own if there are none.
+    #[inline(always)]
+    fn candidates_with(self, places: &'a [[u8; Place::OCTETS]]) -> impl Iterator<Item = CandidateEntry> + Clone {
+        let mut places = places.iter();
         self.candidates().map(move |candidate| places.next().map_or(candidate, |place| candidate.with_place(*place)))
     }
 
@@ -466,17 +492,17 @@ impl<'a> ServiceEntry<'a> {
         }
         let RuntimeState { ready, shedding } =
             RuntimeState::from_bits(self.compact_states().nth(n).unwrap_or_default());
-        let ready = if ready { flag::READY } else { 0 };
         let overloaded = if shedding.overloaded { flag::OVERLOADED } else { 0 };
 
         let mut fields = [0; CANDIDATE_OCTETS];
         fields[CLUSTER_AT..WEIGHT_AT].copy_from_slice(&self.0[at + 2 + 2 * n..][..2]);
         fields[WEIGHT_AT..FLAGS_AT].copy_from_slice(&self.0[at..at + 2]);
-        fields[FLAGS_AT..COUNTS_AT].copy_from_slice(&[ready | flag::EXPOSED | overloaded, shedding.fraction]);
+        fields[FLAGS_AT..COUNTS_AT].copy_from_slice(&[flag::EXPOSED | overloaded, shedding.fraction]);
         fields[COUNTS_AT..PORTS_AT].copy_from_slice(&counts);
         fields[PORTS_AT..ADDRESSES_AT].copy_from_slice(&ports.to_le_bytes());
         fields[ADDRESSES_AT..HEALTH_AT].copy_from_slice(&addresses.to_le_bytes());
         fields[HEALTH_AT] = ingress_flags;
+        fields[FACTS_AT..].copy_from_slice(&StoredFacts::NO_FAULT.with_readiness(ready).0.to_le_bytes());
         CandidateEntry { fields }
     }
 

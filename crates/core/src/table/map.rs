@@ -404,6 +404,13 @@ impl MapWriter {
         self.find(hash, key).map(|(_, octets)| octets)
     }
 
+    /// Returns all entries, in no particular order.
+    pub fn entries(&self) -> impl Iterator<Item = &[u8]> {
+        // SAFETY: each pointer is neither null nor REMOVED, so it came from `allocate_entry`. Only this writer retires
+        // entries, which needs `&mut self`.
+        self.slots().entries().map(|entry| unsafe { entry_octets(untagged(entry)) })
+    }
+
     /// Returns the key of an entry that has this hash.
     pub fn key_with_hash(&self, hash: u64) -> Option<NameKey<'_>> {
         let slots = self.slots().probe(hash).map(|cell| cell.load(Ordering::Relaxed));

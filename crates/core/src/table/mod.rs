@@ -24,6 +24,7 @@ pub(crate) mod entry;
 mod exports;
 mod geo_map;
 mod ingress;
+mod judged;
 mod map;
 mod name_checker;
 mod namespaces;
@@ -35,6 +36,7 @@ mod response_limit;
 mod rrsets;
 mod sets;
 mod static_names;
+mod troubles;
 mod views;
 mod zone;
 
@@ -43,7 +45,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use arc_swap::ArcSwap;
-pub use census::{Census, Fitness, ServingChange, Standings};
+pub use census::{Census, ReplaceableNames, ServingChange};
 pub use challenges::{CHALLENGE_LABEL, ChallengePublisher, Challenges};
 pub(crate) use cluster_state::ClusterState;
 pub use cluster_state::MAX_SURVIVING_SERVICES;
@@ -63,7 +65,8 @@ pub use response_limit::{ClientNetwork, LimitExemption, ResponseLimit, ResponseR
 pub use rrsets::{PreparedRrset, PreparedRrsets};
 pub use sets::CandidateSet;
 pub use static_names::{NameSource, replaces_service};
-pub use views::backends_in_view;
+pub use troubles::Trouble;
+pub use views::{backends_in_view, cluster_facts};
 pub use zone::{AnswerLimits, ServicePolicy, StaticMatch, Zone, ZoneNode};
 
 use crate::dns::dnssec::Signatures;

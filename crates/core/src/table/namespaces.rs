@@ -7,6 +7,7 @@ use std::collections::HashMap;
 
 use foldhash::fast::FixedState;
 
+use super::census::ChangedEntry;
 use super::entry::{NAMESPACE, flag};
 use super::map::NameKey;
 use super::sets::{CandidateSets, SetId, encode_reference, resolve};
@@ -36,8 +37,9 @@ impl NameWriter {
         let old_set = old.and_then(SetId::of);
         let old = old.map(|old| resolve(&self.map, old));
         let before = old.map(|old| table.visible_in(old)).unwrap_or_default();
-        let entries = [old.and_then(ServiceEntry::new), ServiceEntry::new(resolve(&self.map, new_entry))];
-        self.census.record(entries, 1, || table.service_key(key));
+        let old = old.and_then(ServiceEntry::new);
+        let new = ServiceEntry::new(resolve(&self.map, new_entry));
+        self.census.record(ChangedEntry { hash, names: 1, old, new }, || table.service_key(key));
         // The namespace must exist before its first service and until its last one is removed.
         self.update_parents(table, key, after, &before, 1);
         self.map.insert(hash, new_entry);
@@ -59,8 +61,11 @@ impl NameWriter {
         let set_hash = hash_key(&table.hasher, set_key);
         let old = self.map.get(set_hash, set_key);
         if old != Some(set_entry) {
-            let entries = [old.and_then(ServiceEntry::new), ServiceEntry::new(set_entry)];
-            self.census.record(entries, set.members.len(), || Some(set.key.clone()));
+            let old = old.and_then(ServiceEntry::new);
+            let changed =
+                ChangedEntry { hash: set_hash, names: set.members.len(), old, new: ServiceEntry::new(set_entry) };
+            self.census.record(changed, || Some(set.key.clone()));
+            self.census.troubles.forget_recovered(set_hash, &set.members);
             // A gateway is visible in all views, so the parents of the other members stay the same.
             self.map.insert(set_hash, set_entry);
         }
@@ -74,7 +79,9 @@ impl NameWriter {
         let was_last_member = self.sets.leave(set, member);
         if was_last_member {
             let key = NameKey { zone, name: &set.name() };
-            self.map.remove(hash_key(&table.hasher, key), key);
+            let hash = hash_key(&table.hasher, key);
+            self.map.remove(hash, key);
+            self.census.troubles.forget(hash);
         }
     }
 
@@ -83,7 +90,9 @@ impl NameWriter {
         let set = SetId::of(entry);
         let entry = resolve(&self.map, entry);
         let before = table.visible_in(entry);
-        self.census.record([ServiceEntry::new(entry), None], 1, || table.service_key(key));
+        self.census.record(ChangedEntry { hash, names: 1, old: ServiceEntry::new(entry), new: None }, || {
+            table.service_key(key)
+        });
         self.map.remove(hash, key);
         self.update_parents(table, key, &before, &ViewSet::default(), -1);
         self.leave_set(table, set, hash, key.zone);

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 
+use super::census::ChangedEntry;
 use super::cluster_state::{
     DRAINED, MASS_LOSS, MASS_UNREADY, MAX_SURVIVING_SERVICES, SHEDDING, SHORT_TTL, SurvivingServices, UNRESPONSIVE,
 };
@@ -18,12 +19,12 @@ use super::sets::{CandidateSet, CandidateSets, SetId, resolve};
 use super::static_names::{NameSource, name_sources};
 use super::{
     AnswerTable, Census, ChallengePublisher, GeoMap, GeoMapPublisher, RuntimeOverrides, ServiceEntry, ServingChange,
-    TableReader, Zone, hash_key, map,
+    TableReader, Trouble, Zone, hash_key, map,
 };
 use crate::dns::dnssec::Signatures;
 use crate::dns::names::{Name, NameError, write_service_name};
 use crate::dns::zonefile::ZoneData;
-use crate::history::NameState;
+use crate::ladder::{NameStandings, NameState};
 use crate::load::Shedding;
 use crate::model::{ClusterId, FederatedKey, FederatedService, Note, Reason, ServiceKey};
 use crate::settings::{Config, ZoneConfig};
@@ -236,7 +237,8 @@ impl Publisher {
             let Some(entry) = names.map.get(hash, key).and_then(ServiceEntry::new) else { continue };
             entry.write_with_states(entry_buffer, &change);
             if *entry_buffer != *entry.octets() {
-                names.census.record([Some(entry), ServiceEntry::new(entry_buffer)], 1, || table.service_key(key));
+                let changed = ChangedEntry { hash, names: 1, old: Some(entry), new: ServiceEntry::new(entry_buffer) };
+                names.census.record(changed, || table.service_key(key));
                 names.map.insert(hash, entry_buffer);
             }
         }
@@ -423,17 +425,33 @@ impl Publisher {
 
     /// Returns the worst state of a service or host name in its zones, or `None` if no cluster publishes it.
     pub fn name_state(&self, key: &FederatedKey) -> Option<NameState> {
-        let mut wire = Vec::new();
-        self.table.zones_of(key, &self.config).filter_map(|zone| self.state_in_zone(key, zone, &mut wire)).min()
+        self.standings(key).filter_map(|name| name.state()).min()
     }
 
-    /// Returns the state of a service or host name in one zone. `wire` is a buffer for its name.
-    fn state_in_zone(&self, key: &FederatedKey, zone: &Zone, wire: &mut Vec<u8>) -> Option<NameState> {
+    /// Returns the standings of the clusters of a service or host name, for each zone that has it.
+    pub fn standings(&self, key: &FederatedKey) -> impl Iterator<Item = NameStandings> {
+        let mut wire = Vec::new();
+        self.table.zones_of(key, &self.config).filter_map(move |zone| self.standings_in_zone(key, zone, &mut wire))
+    }
+
+    /// Returns the standings in one zone. `wire` is a buffer for the name.
+    fn standings_in_zone(&self, key: &FederatedKey, zone: &Zone, wire: &mut Vec<u8>) -> Option<NameStandings> {
         let NameWriter { map, census, .. } = &self.names;
         write_owner(wire, key, zone).ok()?;
         let key = zone.key(wire);
         let entry = map.get(hash_key(&self.table.hasher, key), key)?;
-        census.standings(ServiceEntry::new(resolve(map, entry))?).state()
+        Some(census.standings(ServiceEntry::new(resolve(map, entry))?))
+    }
+
+    /// Returns up to `limit` names that have a `trouble`, those that got it last first. A Service appears once, although the
+    /// census counts it for each zone. A new table does not know the sequence from before its creation.
+    pub fn newest_names(&self, trouble: Trouble, limit: usize) -> Vec<FederatedKey> {
+        self.names.newest_names(&self.table, trouble, limit)
+    }
+
+    /// Returns up to `limit` names whose clusters meet a condition. If there are some, this can read the whole table.
+    pub fn find_names(&self, limit: usize, condition: impl Fn(&NameStandings) -> bool) -> Vec<FederatedKey> {
+        self.names.find_names(&self.table, limit, condition)
     }
 
     /// Returns the clusters that have stopped or started serving names since the last call. The first call for a table starts

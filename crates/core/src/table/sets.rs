@@ -47,6 +47,12 @@ impl SetId {
         self.0.to_be_bytes()
     }
 
+    /// Returns the set whose entry has this key, or `None` for the key of a name.
+    pub fn of_key(key: NameKey<'_>) -> Option<SetId> {
+        let name: [u8; 8] = key.name.try_into().ok()?;
+        (name[0] == 0).then(|| SetId(u64::from_be_bytes(name)))
+    }
+
     /// Returns the set to which an entry refers, or `None` if the entry is no reference.
     pub fn of(entry: &[u8]) -> Option<SetId> {
         if entry[1] != REFERENCE {

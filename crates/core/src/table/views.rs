@@ -7,21 +7,54 @@
 use std::net::IpAddr;
 
 use super::IngressAddresses;
+use super::judged::{JudgedAddresses, ProbeLookup};
+use crate::ladder::{Facts, Pods};
 use crate::model::{
     AnnotationOverrides, ClusterBackend, Exposure, Health, HostOrigin, ServiceBinding, prefer, sorted_unique,
 };
 use crate::settings::ClusterConfig;
 
 /// Returns one backend per cluster for the clients inside clusters (`internal`) or outside. `backends` must be ordered by
-/// cluster. `health` returns the health of a backend's address.
+/// cluster.
 pub fn backends_in_view(
     backends: &[ClusterBackend],
     clusters: &[ClusterConfig],
     internal: bool,
-    health: &dyn Fn(&ClusterBackend, IpAddr) -> Health,
+    probes: &ProbeLookup<'_>,
 ) -> Vec<ClusterBackend> {
     let by_cluster = backends.chunk_by(|left, right| left.cluster == right.cluster);
-    by_cluster.map(|backends| choose(backends, &clusters[backends[0].cluster.index()], internal, health)).collect()
+    by_cluster.map(|backends| choose(backends, &clusters[backends[0].cluster.index()], internal, probes)).collect()
+}
+
+/// Returns the facts from the objects and probes of one cluster's `backends`, for the view in which they are worse.
+pub fn cluster_facts(backends: &[ClusterBackend], clusters: &[ClusterConfig], probes: &ProbeLookup<'_>) -> Facts {
+    let cluster = &clusters[backends[0].cluster.index()];
+    let [outside, inside] = [false, true].map(|internal| {
+        let chosen = choose(backends, cluster, internal, probes);
+        let facts = Facts::of(&chosen);
+        if chosen.exposure == Exposure::ClusterOnly {
+            return if internal { facts.without_load_balancer() } else { facts };
+        }
+        let addresses = IngressAddresses::new(&chosen, cluster);
+        let addresses = if internal { addresses.internal } else { addresses.external };
+        JudgedAddresses::new(facts, &addresses, |address| probes(source_of(backends, &chosen, address), address)).facts
+    });
+    outside.of_both_views(inside)
+}
+
+/// Returns the one of a name's `backends` from which `chosen` has an address. `chosen` can be merged from several gateways,
+/// which have their own probes.
+pub(super) fn source_of<'b>(
+    backends: &'b [ClusterBackend],
+    chosen: &'b ClusterBackend,
+    address: IpAddr,
+) -> &'b ClusterBackend {
+    // Only the backends of host names have an origin, and only these are merged.
+    if chosen.origin.is_none() {
+        return chosen;
+    }
+    let mut in_cluster = backends.iter().filter(|source| source.cluster == chosen.cluster);
+    in_cluster.find(|source| source.ingress.contains(&address)).unwrap_or(chosen)
 }
 
 /// Chooses the best of one cluster's `backends` for a view. Equally good gateways are merged.
@@ -29,12 +62,13 @@ fn choose(
     backends: &[ClusterBackend],
     cluster: &ClusterConfig,
     internal: bool,
-    health: &dyn Fn(&ClusterBackend, IpAddr) -> Health,
+    probes: &ProbeLookup<'_>,
 ) -> ClusterBackend {
     let mut chosen: Vec<&ClusterBackend> = backends.iter().collect();
     prefer(&mut chosen, |backend| is_in_view(backend, cluster, internal));
     let grade = chosen.iter().map(|backend| backend.grade()).max();
     chosen.retain(|backend| Some(backend.grade()) == grade);
+    prefer(&mut chosen, |backend| Facts::of(backend).pods == Pods::Ready);
     prefer(&mut chosen, |backend| !backend.is_below_minimum);
 
     // A name can move from a Service to a gateway without a gap.
@@ -46,7 +80,7 @@ fn choose(
 
     if internal {
         // Clients inside clusters use private gateways while these work.
-        prefer(&mut chosen, |backend| !is_in_view(backend, cluster, false) && !is_failing(backend, health));
+        prefer(&mut chosen, |backend| !is_in_view(backend, cluster, false) && !is_failing(backend, probes));
     } else {
         // An internal load balancer can have an address for external clients too, but its others must stay hidden.
         prefer(&mut chosen, |backend| !backend.is_internal);
@@ -55,8 +89,8 @@ fn choose(
 }
 
 /// Reports whether a backend has addresses, and none of them is up.
-fn is_failing(backend: &ClusterBackend, health: &dyn Fn(&ClusterBackend, IpAddr) -> Health) -> bool {
-    let best = backend.ingress.iter().map(|address| health(backend, *address)).min();
+fn is_failing(backend: &ClusterBackend, probes: &ProbeLookup<'_>) -> bool {
+    let best = backend.ingress.iter().map(|address| probes(backend, *address).health).min();
     best > Some(Health::Up)
 }
 

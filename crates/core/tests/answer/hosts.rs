@@ -222,7 +222,11 @@ impl Scenario {
         backends.iter_mut().for_each(|backend| backend.overrides.ttl = Some(30));
         for host in FREE_HOSTS.iter().chain(&HIDDEN_HOSTS) {
             let service = FederatedService::new(host_key(host), backends.clone());
-            let overrides = RuntimeOverrides { shedding: &shedding, health: &health, ..RuntimeOverrides::NONE };
+            let overrides = RuntimeOverrides {
+                shedding: &shedding,
+                probes: &|backend, address| health(backend, address).into(),
+                ..RuntimeOverrides::NONE
+            };
             server.publisher.publish_with(&service.key, Some(&service), &overrides);
         }
         // These two names also get their states by changes of existing entries.

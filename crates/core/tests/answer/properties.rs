@@ -406,7 +406,7 @@ proptest! {
     /// Readiness selects candidates, but does not decide whether an answer is empty. Only the readiness of the client's own
     /// cluster does, because clients in a ready cluster get only its address families.
     #[test]
-    fn readiness_does_not_decide_whether_an_answer_is_empty(mut federation in federations(), ready in any::<u64>()) {
+    fn readiness_empties_no_answer_except_for_failing_ipv6(mut federation in federations(), ready in any::<u64>()) {
         // With the rule `common`, unready clusters do not affect the address families.
         federation.families = FamilyRule::Any;
         let mut one = start_server(&federation);
@@ -419,13 +419,19 @@ proptest! {
             }
             let mut two = start_server(&other);
             for name in names_to_query(federation.clusters.len()) {
-                for qtype in [1, 28, 33] {
-                    let [a, b] = [&mut one, &mut two].map(|server| {
+                // Response code, emptiness and SOA record of the A, AAAA and SRV answers.
+                let [a, b] = [&mut one, &mut two].map(|server| {
+                    [1, 28, 33].map(|qtype| {
                         let message = TestQuery::new(&format!("{name}.{ZONE}"), qtype).tcp().send(server, view);
                         let soa = message.authorities.first().map(format_record);
                         (message.metadata.response_code, message.answers.is_empty(), soa)
-                    });
-                    prop_assert_eq!(a, b, "{:?} {} {}", view, name, qtype);
+                    })
+                });
+                if a[1].1 == b[1].1 {
+                    prop_assert_eq!(a, b, "{:?} {}", view, name);
+                } else {
+                    // Unready IPv6 addresses are withheld, but only beside A records.
+                    prop_assert!(!a[0].1 && a[0] == b[0] && a[1].0 == b[1].0 && a[2].1 == b[2].1, "{view:?} {name}");
                 }
             }
         }

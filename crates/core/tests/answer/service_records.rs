@@ -116,9 +116,13 @@ fn address_families_depend_on_the_rule() {
             for (rtype, expected) in [("A", v4), ("AAAA", v6)] {
                 let answer = parse_query(&format!("svc.ns {rtype}")).send(&mut server, EXTERNAL);
                 let all_ready = ready.count_ones() as usize == lists.len();
+                // Unready IPv6 addresses are withheld beside a ready IPv4 address.
+                let has_ready =
+                    |mark| (0..).zip(lists).any(|(i, list)| ready >> i & 1 == 1 && list.concat().contains(mark));
+                let is_withheld = rtype == "AAAA" && has_ready('.') && !has_ready(':');
                 if rtype == "A" || families == FamilyRule::Any || all_ready {
                     let context = format!("{lists:?} {families:?} {rtype}, ready {ready:03b}");
-                    assert_eq!(!answer.answers.is_empty(), expected, "{context}");
+                    assert_eq!(!answer.answers.is_empty(), expected && !is_withheld, "{context}");
                 }
             }
         }

@@ -7,6 +7,7 @@ use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::svcb::SvcParamValue;
 use hickory_proto::rr::{RData, RecordType};
 use proptest::prelude::*;
+use signpost_core::ladder::Probes;
 use signpost_core::load::Shedding;
 use signpost_core::model::{
     Alpn, ClusterBackend, ClusterId, FederatedKey, FederatedService, HTTPS_PORT, Health, HostName, HostOrigin, Region,
@@ -32,6 +33,12 @@ enum Fault {
     BelowMinimum,
     /// The cluster works again, but `returnAfter` has not passed.
     Waiting,
+    /// The Gateway reports a fault, and no request has refuted that.
+    FalseCondition,
+    /// The Gateway reports a fault, but the HTTP probe succeeds.
+    RefutedCondition,
+    /// No other cluster reaches the load balancer.
+    Lost,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -88,7 +95,13 @@ fn start_with(clusters: &[Cluster], is_host: bool, sticky: bool, is_fenced: bool
         backend.bindings = vec![ServiceBinding::https(HTTPS_PORT, Alpn::HTTP1)];
         if is_host {
             backend.cluster_address = signpost_core::model::ClusterAddress::Virtual(Vec::new());
-            backend.origin = Some(Box::new(HostOrigin { is_behind_gateway: true, ..HostOrigin::default() }));
+        }
+        let has_false_condition = matches!(c.fault, Fault::FalseCondition | Fault::RefutedCondition);
+        backend.ready &= !has_false_condition;
+        if is_host || has_false_condition {
+            let origin =
+                HostOrigin { has_false_condition, has_endpoints: has_false_condition, ..HostOrigin::default() };
+            backend.origin = Some(Box::new(HostOrigin { is_behind_gateway: is_host, ..origin }));
         }
         backend
     };
@@ -96,16 +109,16 @@ fn start_with(clusters: &[Cluster], is_host: bool, sticky: bool, is_fenced: bool
     let health = |backend: &ClusterBackend, _| match fault(backend) {
         Fault::Suspect => Health::Suspect,
         Fault::Down | Fault::HttpDown => Health::Down,
-        Fault::None | Fault::Unready | Fault::MassUnready | Fault::BelowMinimum | Fault::Waiting => Health::Up,
+        _ => Health::Up,
     };
-    let is_port_up = |backend: &ClusterBackend, _| fault(backend) == Fault::HttpDown;
+    let probes = |backend: &ClusterBackend, address: IpAddr| Probes {
+        health: health(backend, address),
+        is_port_up: fault(backend) == Fault::HttpDown,
+        request_succeeds: fault(backend) == Fault::RefutedCondition,
+        is_lost: fault(backend) == Fault::Lost,
+    };
     let is_waiting = |id: ClusterId| clusters[id.index()].fault == Fault::Waiting;
-    let overrides = RuntimeOverrides {
-        health: &health,
-        is_port_up: &is_port_up,
-        is_waiting: &is_waiting,
-        ..RuntimeOverrides::NONE
-    };
+    let overrides = RuntimeOverrides { probes: &probes, is_waiting: &is_waiting, ..RuntimeOverrides::NONE };
     let service = FederatedService::new(service_key(is_host), (0..).zip(clusters).map(backend).collect());
     server.publisher.publish_with(&service.key, Some(&service), &overrides);
     for (n, c) in (0..).zip(clusters) {
@@ -139,9 +152,12 @@ fn model(clusters: &[Cluster], own: Option<usize>) -> (BTreeSet<usize>, BTreeSet
         let Cluster { entry, priority, drained, fault, .. } = clusters[n];
         let drained = drained || entry?.share == Some(0);
         let step = match fault {
-            // Within step 5, ready clusters come first.
+            // Among failing clusters, ready clusters come first.
             Fault::Unready => 6,
             Fault::MassUnready | Fault::BelowMinimum | Fault::Waiting => 2,
+            // Only the load balancer is probed.
+            Fault::RefutedCondition | Fault::Lost if own != Some(n) => 2,
+            Fault::RefutedCondition | Fault::FalseCondition => 3,
             Fault::HttpDown if own != Some(n) => 3,
             Fault::Suspect if own != Some(n) => 4,
             Fault::Down if own != Some(n) => 5,
@@ -163,8 +179,12 @@ fn model(clusters: &[Cluster], own: Option<usize>) -> (BTreeSet<usize>, BTreeSet
 }
 
 fn random_clusters() -> impl Strategy<Value = Vec<Cluster>> {
-    use Fault::{BelowMinimum, Down, HttpDown, MassUnready, Suspect, Unready, Waiting};
-    let fault = prop_oneof![3 => Just(Fault::None), 1 => Just(Unready), 3 => prop::sample::select(vec![Suspect, Down, HttpDown, MassUnready, BelowMinimum, Waiting])];
+    use Fault::{
+        BelowMinimum, Down, FalseCondition, HttpDown, Lost, MassUnready, RefutedCondition, Suspect, Unready, Waiting,
+    };
+    let faults =
+        vec![Suspect, Down, HttpDown, MassUnready, BelowMinimum, Waiting, FalseCondition, RefutedCondition, Lost];
+    let fault = prop_oneof![3 => Just(Fault::None), 1 => Just(Unready), 3 => prop::sample::select(faults)];
     let rarely = || prop::bool::weighted(0.15);
     let cluster = (prop::option::weighted(0.85, 0_u16..3), 0_u16..4, rarely(), rarely(), fault, rarely());
     (prop::collection::vec(cluster, 1..6), any::<[bool; 3]>()).prop_map(|(clusters, has_shares)| {
@@ -200,7 +220,12 @@ fn check_answers(server: &mut TestServer, clusters: &[Cluster], is_host: bool) -
             let group = |n: &usize| (clusters[*n].entry.map(|entry| entry.group), clusters[*n].priority);
             prop_assert!(found.iter().all(|n| group(n) == group(first)), "{context}");
             if rtype == RecordType::AAAA {
-                // Only some clusters have IPv6, and the family gets the best of those.
+                // Only some clusters have IPv6, and the family gets the best of those. They must not fail if IPv4 works.
+                let fails = |n: &usize| {
+                    matches!(clusters[*n].fault, Fault::Unready | Fault::FalseCondition | Fault::HttpDown | Fault::Down)
+                };
+                let has_working_ipv4 = inside.is_none() && !fails(first) && clusters[*first].fault != Fault::Suspect;
+                prop_assert!(!has_working_ipv4 || !found.iter().any(fails), "{context}");
                 continue;
             }
             let is_drawn =

@@ -42,7 +42,7 @@ fn start_server(mode: AnswerMode, counts: &[usize; 4], verdicts: &Verdicts) -> T
     server.publisher.publish_with(
         &service.key,
         Some(&service),
-        &RuntimeOverrides { health: &health, ..RuntimeOverrides::NONE },
+        &RuntimeOverrides { probes: &|backend, address| health(backend, address).into(), ..RuntimeOverrides::NONE },
     );
     server
 }
@@ -73,6 +73,17 @@ fn verdicts(worst: Health) -> impl Strategy<Value = Verdicts> {
     prop::collection::vec(one, all.len()).prop_map(move |list| all.iter().copied().zip(list).collect())
 }
 
+/// Reports whether a client gets an IPv4 address that is up, but no such IPv6 address.
+fn withholds_ipv6(view: View, counts: &[usize; 4], verdicts: &Verdicts) -> bool {
+    let clusters = if view == C0 { 1..4 } else { 0..4 };
+    let has_working = |v4| {
+        let mut all = clusters.clone().flat_map(|cluster| (0..counts[cluster]).map(move |n| address(cluster, n, v4)));
+        all.any(|address| verdicts[&address] == Health::Up)
+    };
+    // The clusterIP is an IPv4 address without a verdict.
+    (view == C0 || has_working(true)) && !has_working(false)
+}
+
 fn modes() -> impl Strategy<Value = AnswerMode> {
     prop_oneof![
         Just(AnswerMode::Ordered),
@@ -89,14 +100,15 @@ proptest! {
     #![proptest_config(Cases { failure_persistence: None, ..Cases::with_cases(crate::cases(300)) })]
 
     #[test]
-    fn an_answer_is_empty_only_if_it_is_empty_without_verdicts(mode in modes(), counts in counts(), verdicts in verdicts(Health::Down)) {
+    fn verdicts_empty_an_answer_only_if_ipv4_works_and_ipv6_does_not(mode in modes(), counts in counts(), verdicts in verdicts(Health::Down)) {
         let mut checked = start_server(mode, &counts, &verdicts);
         let mut healthy = start_server(mode, &counts, &Verdicts::new());
         for view in [View::External, C0] {
             for v4 in [true, false] {
                 let checked = query_addresses(&mut checked, view, v4);
                 let healthy = query_addresses(&mut healthy, view, v4);
-                prop_assert_eq!(checked.addresses.is_empty(), healthy.addresses.is_empty());
+                let is_withheld = !v4 && withholds_ipv6(view, &counts, &verdicts);
+                prop_assert_eq!(checked.addresses.is_empty(), healthy.addresses.is_empty() || is_withheld);
                 let is_down = |address: &IpAddr| verdicts.get(address) == Some(&Health::Down);
                 if checked.set().iter().any(is_down) {
                     prop_assert!(view == View::External || !v4, "the client's own clusterIP has no verdict");
@@ -138,6 +150,10 @@ proptest! {
         let is_suspect = |address: &IpAddr| verdicts.get(address) == Some(&Health::Suspect);
         for (view, v4) in [View::External, C0].into_iter().flat_map(|view| [(view, true), (view, false)]) {
             let answer = query_addresses(&mut checked, view, v4);
+            if !v4 && withholds_ipv6(view, &counts, &verdicts) {
+                prop_assert_eq!(answer.addresses, []);
+                continue;
+            }
             let all = query_addresses(&mut healthy, view, v4).set();
             let suspects: Vec<bool> = answer.addresses.iter().map(|(address, _)| is_suspect(address)).collect();
             prop_assert!(suspects.is_sorted(), "{:?}", answer.addresses);
@@ -179,7 +195,7 @@ fn an_answer_with_one_cluster_fails_open() {
         server.publisher.publish_with(
             &service.key,
             Some(&service),
-            &RuntimeOverrides { health: &health, ..RuntimeOverrides::NONE },
+            &RuntimeOverrides { probes: &|backend, address| health(backend, address).into(), ..RuntimeOverrides::NONE },
         );
         let mut types = BTreeSet::new();
         for _ in 0..100 {

@@ -3,10 +3,11 @@
 use super::sets::{Gateways, name};
 use super::*;
 use crate::health::ProbeState;
-use crate::history::NameState;
+use crate::ladder::NameState;
 use crate::model::Condition;
+use crate::table::Trouble;
 
-fn sentences(actions: Vec<Action>) -> Vec<String> {
+pub(super) fn sentences(actions: Vec<Action>) -> Vec<String> {
     let sentence = |action| if let Action::Record(event) = action { Some(event.to_string()) } else { None };
     actions.into_iter().filter_map(sentence).collect()
 }
@@ -35,26 +36,32 @@ fn each_cause_is_one_event_for_any_number_of_names() {
     for shares in [true, false] {
         let all = &mut start(600, shares, 0);
         all.set_pods(0, 1, false);
-        expect(all, &["a stops serving 300 names: no ready pod"], [0, 300, 300]);
+        expect(all, &["a stops serving 300 names: no ready pod; clients go to b"], [0, 300, 300]);
         all.probe(1, None, ProbeState::Rejected);
-        let outage =
-            "b stops serving 600 names: 104.1.0.1:443 fails its probe; no working cluster is left for 300 of them";
+        let outage = "b stops serving 600 names: 104.1.0.1:443 fails its probe; clients go to a; no working cluster is left for 300 of them";
         expect(all, &[outage], [300, 300, 300]);
         assert_eq!(all.control.publisher.name_state(&name(0)), Some(NameState::Down));
+        let mut down = all.control.publisher.newest_names(Trouble::Down, 600);
+        down.sort();
+        assert_eq!(down, crate::model::sorted_unique((0..600).step_by(2).map(name)));
         all.set_pods(0, 1, true);
-        expect(all, &["a starts serving 300 names: ready"], [0, 600, 600]);
+        expect(all, &["a starts serving 300 names: ready; clients go to a"], [0, 600, 600]);
         all.probe(1, None, ProbeState::Up);
         all.control.wait(10);
-        expect(all, &["b starts serving 600 names: 104.1.0.1:443 passes its probe"], [0; 3]);
+        expect(all, &["b starts serving 600 names: 104.1.0.1:443 passes its probe; clients go to a, b"], [0; 3]);
         for (target, names) in [(None, 600), ("ns/s1".parse().ok(), 300)] {
             all.drain(0, target.clone(), true);
-            expect(all, &[&format!("a stops serving {names} names: drained by alice: new rack")], [0, names, 0]);
+            expect(
+                all,
+                &[&format!("a stops serving {names} names: drained by alice: new rack; clients go to b")],
+                [0, names, 0],
+            );
             all.drain(0, target, false);
-            expect(all, &[&format!("a starts serving {names} names: no longer drained")], [0; 3]);
+            expect(all, &[&format!("a starts serving {names} names: no longer drained; clients go to a, b")], [0; 3]);
         }
         all.set_pods(0, 0, false);
         let cause = "the gateway is down: its Service ns/s0 has no ready endpoint for port 443";
-        expect(all, &[&format!("a stops serving 600 names: {cause}")], [0, 600, 600]);
+        expect(all, &[&format!("a stops serving 600 names: {cause}; clients go to b")], [0, 600, 600]);
     }
 }
 
@@ -64,16 +71,16 @@ fn priorities_standbys_and_deletions_are_recorded() {
     let mut route = all.route(0);
     route.annotations.overrides.priority = Some(1);
     all.put(1, Object::Route(route.clone()));
-    expect(all, &["b stops serving n0.z.example: priorities have changed"], [0; 3]);
+    expect(all, &["b stops serving n0.z.example: priorities have changed; clients go to a"], [0; 3]);
     all.set_pods(1, 1, false);
-    expect(all, &["b stops serving n0.z.example as a standby: no ready pod"], [0, 0, 1]);
+    expect(all, &["b stops serving n0.z.example as a standby: no ready pod; clients stay with a"], [0, 0, 1]);
     all.set_pods(1, 1, true);
-    expect(all, &["b starts serving n0.z.example as a standby: ready"], [0; 3]);
+    expect(all, &["b starts serving n0.z.example as a standby: ready; clients stay with a"], [0; 3]);
     let mut refused = all.route(0);
     refused.parents[0].resolved_refs = Condition::False("InvalidKind".into());
     all.put(0, Object::Route(refused));
     let cause = "HTTPRoute ns/r0 has unresolved references (reason: InvalidKind)";
-    expect(all, &[&format!("a stops serving n0.z.example: {cause}")], [0, 1, 1]);
+    expect(all, &[&format!("a stops serving n0.z.example: {cause}; clients go to b")], [0, 1, 1]);
     all.control.apply_all(1, Update::Delete(ObjectKind::HttpRoute, Object::Route(route).key()));
     expect(
         all,
@@ -86,11 +93,11 @@ fn priorities_standbys_and_deletions_are_recorded() {
 fn a_cluster_that_waits_recovers_when_the_traffic_returns() {
     let all = &mut start(1, true, 30);
     all.set_pods(0, 1, false);
-    expect(all, &["a stops serving n0.z.example: no ready pod"], [0, 1, 1]);
+    expect(all, &["a stops serving n0.z.example: no ready pod; clients go to b"], [0, 1, 1]);
     all.set_pods(0, 1, true);
     expect(all, &[], [0, 1, 0]);
     all.control.wait(30);
-    expect(all, &["a starts serving n0.z.example: no longer in reserve"], [0; 3]);
+    expect(all, &["a starts serving n0.z.example: no longer in reserve; clients go to a, b"], [0; 3]);
 }
 
 #[test]
@@ -110,8 +117,13 @@ fn flapping_and_reloads_are_recorded_but_not_the_first_list() {
     config.clusters[1].weight = 0;
     actions.extend(control.reload(Arc::new(config)));
     actions.extend(control.send(Event::Stop));
-    let deleted = "a stops serving ns/s0: deleted, or no longer published";
-    let expected = [deleted, "a starts serving ns/s0: added", deleted, "a stops serving 599 names: new configuration"];
+    let deleted = "a stops serving ns/s0: deleted, or no longer published; clients go to b";
+    let expected = [
+        deleted,
+        "a starts serving ns/s0: added; clients go to a, b",
+        deleted,
+        "a stops serving 599 names: new configuration; clients go to b",
+    ];
     assert_eq!(sentences(actions), expected);
 }
 

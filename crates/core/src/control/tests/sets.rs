@@ -8,6 +8,7 @@ use crate::dns::names::Name;
 use crate::dns::wire::Question;
 use crate::health::{Probe, ProbeState, ProbeUpdate};
 use crate::index::tests::hosts::{gateway, gateway_key, route};
+use crate::ladder::NameState;
 use crate::model::directive::{Directive, DirectiveAction};
 use crate::model::probe_spec::ProbeSpec;
 use crate::model::{Condition, GatewayKind, HTTPS_PORT, RequestSplit, Route, RouteBranch};
@@ -273,6 +274,68 @@ fn only_the_name_whose_rule_has_lost_its_pods_gives_way() {
         assert_eq!(["n0", "n2"].map(count), expected);
     }
     assert_eq!(all.control.publisher.sets().count(), 1);
+}
+
+/// Sets `Programmed: False` on the Gateways of both clusters, as one bad route of another team does.
+fn break_conditions(all: &mut Gateways) {
+    for cluster in 0..2 {
+        let address = format!("104.{cluster}.0.1");
+        let Object::Gateway(mut gateway) = gateway(GatewayKind::Gateway, None, Some(&address)) else {
+            panic!("not a Gateway")
+        };
+        gateway.programmed = Condition::False("Invalid".into());
+        all.put(cluster, Object::Gateway(gateway));
+    }
+    all.finish();
+}
+
+#[test]
+fn a_request_that_succeeds_outranks_a_false_condition() {
+    let a = [104, 0, 0, 1];
+    let b = [104, 1, 0, 1];
+    let mut all = Gateways::new(3, true, Some("https"), 0);
+    for number in 0..2 {
+        (0..2).for_each(|cluster| all.probe(cluster, Some(name(number)), ProbeState::Up));
+    }
+    break_conditions(&mut all);
+    let expect = |all: &mut Gateways, number: usize, addresses: &[[u8; 4]], state| {
+        all.finish();
+        let table = &all.control.publisher;
+        assert_eq!(query_addresses(table.reader(), View::External, &format!("n{number}")), addresses, "{number}");
+        assert_eq!(table.name_state(&name(number)), Some(state), "{number}");
+    };
+    expect(&mut all, 0, &[a, b], NameState::Serving);
+    expect(&mut all, 2, &[a, b], NameState::Down);
+
+    // The first result counts, although no verdict changes.
+    all.probe(0, Some(name(2)), ProbeState::Up);
+    expect(&mut all, 2, &[a], NameState::FailedOver);
+    all.probe(0, Some(name(0)), ProbeState::Rejected);
+    expect(&mut all, 0, &[b], NameState::FailedOver);
+    expect(&mut all, 1, &[a, b], NameState::Serving);
+}
+
+#[test]
+fn missing_pods_count_beside_a_false_condition() {
+    // The backend without pods has a minor rule, or the rule for all other requests.
+    for (probe, main_backend) in [(None, 0), (None, 1), (Some("https"), 0), (Some("https"), 1)] {
+        let mut all = Gateways::new(1, true, probe, 0);
+        for cluster in 0..2 {
+            let mut route = all.route(0);
+            route.rules[0].backends.extend(all.route(1).rules.remove(0).backends);
+            let branch = |hash, backend| RouteBranch { matches: vec![hash], weights: vec![(Some(backend), 1)] };
+            let branches = vec![branch(RouteBranch::MATCH_ALL, main_backend), branch(1, 1 - main_backend)];
+            route.rules[0].split = Some(Box::new(RequestSplit { branches, ..Default::default() }));
+            all.put(cluster, Object::Route(route));
+            all.finish();
+            all.probe(cluster, Some(name(0)), ProbeState::Up);
+        }
+        break_conditions(&mut all);
+        all.expect_at_once(&[[104, 0, 0, 1], [104, 1, 0, 1]]);
+        all.set_pods(0, 2, false);
+        all.finish();
+        all.expect_at_once(&[[104, 1, 0, 1]]);
+    }
 }
 
 #[test]

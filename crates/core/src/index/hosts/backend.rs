@@ -168,22 +168,22 @@ impl<'a> BackendBuilder<'a> {
         let first = best_paths[0];
 
         // Even with a ready path, the gateway fails for clients of a broken port or of a failing rule.
-        let unready = first
-            .unready
-            .clone()
-            .or_else(|| broken_port_reason(&paths, &self.ports_elsewhere))
-            .or_else(|| paths.iter().find_map(|path| path.failing_rule.clone()));
+        let broken_port = if grade == Grade::Ready { broken_port_reason(&paths, &self.ports_elsewhere) } else { None };
+        let failing_part = broken_port.or_else(|| paths.iter().find_map(|path| path.failing_rule.clone()));
+        let has_endpoints = grade > Grade::WithoutEndpoints;
+        let has_failing_part = has_endpoints && failing_part.is_some();
+        let unready = first.unready.clone().or(failing_part);
         let routes = sorted_unique(paths.iter().map(|path| path.route.key.clone()));
 
         let mut accepted_paths = paths;
         prefer(&mut accepted_paths, |path| path.is_accepted);
-        let incomplete = match unready {
-            Some(_) => None,
-            None => missing_part(&accepted_paths, |part| {
+        let mut incomplete = None;
+        if has_endpoints && !has_failing_part {
+            incomplete = missing_part(&accepted_paths, |part| {
                 let wanted = PartElsewhere { part, may_be_public: self.may_be_public(first) };
                 self.parts_elsewhere.binary_search(&wanted).is_ok()
-            }),
-        };
+            });
+        }
 
         let mut serving_paths = accepted_paths;
         prefer(&mut serving_paths, |path| path.ports.iter().any(|(port, _)| path.serves(*port)));
@@ -224,7 +224,9 @@ impl<'a> BackendBuilder<'a> {
                 is_behind_gateway: true,
                 unready,
                 incomplete,
-                has_endpoints: grade > Grade::WithoutEndpoints,
+                has_endpoints,
+                has_false_condition: grade == Grade::Doubtful,
+                has_failing_part,
                 ..HostOrigin::default()
             })),
             ..ClusterBackend::empty(self.id)

@@ -255,7 +255,7 @@ fn compare_ports(clusters: &mut [ClusterPaths<'_>]) {
 }
 
 /// Finds the [parts](Part) of the requests that some cluster lacks, and tells each cluster which of them the other
-/// clusters serve with a ready path. The `profile` of the host name records which path serves or lacks which of these
+/// clusters serve. The `profile` of the host name records which path serves or lacks which of these
 /// parts.
 fn compare_parts(clusters: &mut [ClusterPaths<'_>], profile: &mut NameProfile) {
     let all_paths = clusters.iter().flat_map(|cluster| &cluster.paths);
@@ -264,6 +264,11 @@ fn compare_parts(clusters: &mut [ClusterPaths<'_>], profile: &mut NameProfile) {
     if missing.is_empty() {
         return;
     }
+
+    // A false condition in all clusters must not hide that one of them lacks a part.
+    let to_application = clusters.iter().flat_map(|cluster| &cluster.paths).filter(|path| path.rule.has_backends());
+    let has_ready_application = to_application.map(|path| path.grade).max().is_none_or(|best| best == Grade::Ready);
+    let serving_grade = if has_ready_application { Grade::Ready } else { Grade::Doubtful };
 
     let mut served = Vec::new();
     for ClusterPaths { builder, paths, .. } in clusters.iter() {
@@ -274,7 +279,7 @@ fn compare_parts(clusters: &mut [ClusterPaths<'_>], profile: &mut NameProfile) {
                 let positions = matches.iter().filter_map(|hash| missing.binary_search(&Part::Match(*hash)).ok());
                 profile.add(Vec::from_iter(positions));
             }
-            if path.grade != Grade::Ready {
+            if path.grade < serving_grade {
                 continue;
             }
             for part in Part::served_by(path).filter(|part| missing.binary_search(part).is_ok()) {

@@ -2,13 +2,16 @@
 
 use std::num::NonZero;
 
+use super::facts::StoredFacts;
 use super::{
-    ADDRESSES_AT, AddressSpan, AddressSpans, CANDIDATE_OCTETS, CLUSTER_AT, COUNTS_AT, DRAIN_SHARE_AT, FLAGS_AT,
-    GROUP_AT, HEALTH_AT, PORTS_AT, ROUTING_FLAGS_AT, SHED_SHARE_AT, SUSPECTS_AT, UNREADY, WEIGHT_AT, u16_at, u32_at,
+    ADDRESSES_AT, AddressSpan, AddressSpans, CANDIDATE_OCTETS, CLUSTER_AT, COUNTS_AT, DRAIN_SHARE_AT, FACTS_AT,
+    FLAGS_AT, GROUP_AT, HEALTH_AT, PORTS_AT, ROUTING_FLAGS_AT, SHED_SHARE_AT, SUSPECTS_AT, UNREADY, WEIGHT_AT, u16_at,
+    u32_at,
 };
+use crate::ladder::{Facts, Pods};
 use crate::load::Shedding;
 use crate::location::{DistanceRank, Proximity};
-use crate::model::ClusterId;
+use crate::model::{ClusterId, Health};
 
 /// Decoder for the fixed-size fields of a candidate, which is usually one cluster that has the service.
 #[derive(Debug, Clone, Copy)]
@@ -19,45 +22,35 @@ pub(crate) struct CandidateEntry {
 /// Bit flags of a candidate (one cluster that has the service). Encoded pods also use two of them: [`STATIC`](flag::STATIC)
 /// and [`NAME_TOO_LONG`](flag::NAME_TOO_LONG).
 pub(crate) mod flag {
-    /// Flag of a candidate with an endpoint that is ready and serving.
-    pub const READY: u8 = 1;
     /// Flag of a candidate whose ingress (load balancer) addresses are served to other clusters and external clients.
-    pub const EXPOSED: u8 = 1 << 1;
+    pub const EXPOSED: u8 = 1;
     /// Flag of a candidate whose Service is headless and has ready pods; [`HEADLESS`] is set too.
-    pub const PODS: u8 = 1 << 2;
+    pub const PODS: u8 = 1 << 1;
     /// Flag of a cluster or pod whose DNS name is overridden by the zone file. The file has records at that name, or a zone
     /// cut or DNAME above it. SRV answers then omit the addresses of that name.
-    pub const STATIC: u8 = 1 << 3;
+    pub const STATIC: u8 = 1 << 2;
     /// Flag of a cluster or pod that has no DNS name, because the name would exceed the length limits of DNS.
-    pub const NAME_TOO_LONG: u8 = 1 << 4;
+    pub const NAME_TOO_LONG: u8 = 1 << 3;
     /// Flag of a candidate whose Service has `clusterIP: None`.
-    pub const HEADLESS: u8 = 1 << 5;
+    pub const HEADLESS: u8 = 1 << 4;
     /// Flag of a candidate whose service is overloaded in this cluster, see
     /// [`Shedding::overloaded`](crate::load::Shedding::overloaded).
-    pub const OVERLOADED: u8 = 1 << 6;
+    pub const OVERLOADED: u8 = 1 << 5;
     /// Flag of a candidate that stands for a cluster's ServiceImport (Multi-Cluster Services API). Clients inside that
     /// cluster get only this candidate in their answers. All other clients never get it.
-    pub const IMPORT: u8 = 1 << 7;
+    pub const IMPORT: u8 = 1 << 6;
 }
 
 /// Flags about the ingress (load balancer) addresses of a candidate, which is one cluster that has the service.
 pub(super) mod ingress_flag {
-    /// Two bits that are set if all IPv4 or all IPv6 addresses are down, see `PerFamily::to_bits`.
-    const DOWN: u8 = 0b11;
-
     // A cluster has two candidates if external and internal clients get different addresses.
-    pub const EXTERNAL_ONLY: u8 = 1 << 2;
-    pub const INTERNAL_ONLY: u8 = 1 << 3;
+    pub const EXTERNAL_ONLY: u8 = 1;
+    pub const INTERNAL_ONLY: u8 = 1 << 1;
     /// Flag of a candidate whose load balancers have host names, which are returned as CNAME records instead
     /// of addresses.
-    pub const ALIASES: u8 = 1 << 4;
+    pub const ALIASES: u8 = 1 << 2;
     /// Flag of a candidate that has no clusterIPs, so clients in its own cluster get its load balancer addresses too.
-    pub const GATEWAY: u8 = 1 << 5;
-    /// Position of two bits for [`IngressHealth::port_up`](super::IngressHealth::port_up).
-    pub const PORT_UP_SHIFT: u8 = 6;
-    pub const PORT_UP: u8 = 0b11 << PORT_UP_SHIFT;
-    /// Bits that follow from the results of health probes.
-    pub const VERDICTS: u8 = DOWN | PORT_UP;
+    pub const GATEWAY: u8 = 1 << 3;
 }
 
 /// Group of a cluster that the `order` of the service does not list.
@@ -67,18 +60,14 @@ pub(crate) const UNLISTED: u16 = u16::MAX;
 pub(crate) mod routing_flag {
     /// Flag of a candidate whose weight is its share of the group's answers, whatever its distance.
     pub const SHARE: u8 = 1;
-    /// Flag of an unready candidate whose application and gateway have ready pods.
-    pub const HAS_ENDPOINTS: u8 = 1 << 1;
     /// Flag of the first candidate if the zone file answers some queries for the name, so that the fast path must not.
-    pub const OVERRIDDEN: u8 = 1 << 2;
-    /// Flag of a candidate that is at the second step of the ladder at best: below `min-ready`, or waiting to return.
-    pub const RESERVE: u8 = 1 << 3;
+    pub const OVERRIDDEN: u8 = 1 << 1;
     /// Flag of a cluster with `addresses`.
-    pub const FIXED: u8 = 1 << 4;
-    /// Flag of a cluster in a last group of only `addresses`. It is at the second step of the ladder at best.
-    pub const LAST_RESORT: u8 = 1 << 5;
+    pub const FIXED: u8 = 1 << 2;
+    /// Flag of a cluster in a last group of only `addresses`. It is in reserve at best.
+    pub const LAST_RESORT: u8 = 1 << 3;
     /// Flag of the first candidate if the entry ends with client rules.
-    pub const CLIENT_RULES: u8 = 1 << 6;
+    pub const CLIENT_RULES: u8 = 1 << 4;
 }
 
 /// Fields of a candidate that follow from an order.
@@ -120,18 +109,6 @@ impl RuntimeState {
     }
 }
 
-/// Health of a candidate's ingress addresses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct IngressHealth {
-    /// Address families whose addresses are all down. If only some addresses of a family are down, those are left out of
-    /// the encoded service instead.
-    pub down: PerFamily,
-    /// Numbers of suspect IPv4 and IPv6 addresses. They are stored last in their family.
-    pub suspect: [u8; 2],
-    /// Address families without a working address in which one still accepts TCP connections.
-    pub port_up: PerFamily,
-}
-
 /// One flag per address family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PerFamily {
@@ -148,23 +125,6 @@ impl PerFamily {
     #[inline]
     pub fn has(self, v4: bool) -> bool {
         if v4 { self.ipv4 } else { self.ipv6 }
-    }
-
-    pub(in crate::table) fn set(&mut self, v4: bool, value: bool) {
-        if v4 {
-            self.ipv4 = value;
-        } else {
-            self.ipv6 = value;
-        }
-    }
-
-    /// Returns IPv4 in bit 0 and IPv6 in bit 1.
-    pub(super) fn to_bits(self) -> u8 {
-        u8::from(self.ipv4) | u8::from(self.ipv6) << 1
-    }
-
-    fn from_bits(bits: u8) -> PerFamily {
-        PerFamily { ipv4: bits & 1 != 0, ipv6: bits & 2 != 0 }
     }
 }
 
@@ -217,39 +177,66 @@ impl CandidateEntry {
     }
 
     pub(super) fn state(self) -> RuntimeState {
-        RuntimeState { ready: self.has(flag::READY), shedding: self.shedding() }
+        RuntimeState { ready: self.is_ready(), shedding: self.shedding() }
     }
 
-    /// Reports whether the candidate's load balancer needs special handling, for example because addresses fail their
-    /// probes or it has host names. If not, the three bytes at [`HEALTH_AT`] are 0 and need no decoding.
+    /// Reports whether the candidate's load balancer needs special handling, for example because addresses are
+    /// suspect or it has host names. If not, the three bytes at [`HEALTH_AT`] are 0 and need no decoding.
     #[inline]
     pub fn has_ingress_details(self) -> bool {
         self.fields[HEALTH_AT..GROUP_AT] != [0; 3]
     }
 
-    #[cold]
-    pub fn health(self) -> IngressHealth {
-        let flags = self.fields[HEALTH_AT];
-        IngressHealth {
-            down: PerFamily::from_bits(flags),
-            suspect: [self.fields[SUSPECTS_AT], self.fields[SUSPECTS_AT + 1]],
-            port_up: PerFamily::from_bits(flags >> ingress_flag::PORT_UP_SHIFT),
+    /// Returns the numbers of suspect IPv4 and IPv6 ingress addresses. They are stored last in their family.
+    #[inline]
+    pub fn suspect_counts(self) -> [u8; 2] {
+        [self.fields[SUSPECTS_AT], self.fields[SUSPECTS_AT + 1]]
+    }
+
+    /// Returns the facts for clients that get the load balancer. They lack the state of the whole cluster.
+    #[inline]
+    pub fn facts(self) -> Facts {
+        // Clients resolve an alias for both families.
+        let has_aliases = self.aliases_at().is_some();
+        let families = if has_aliases { PerFamily { ipv4: true, ipv6: true } } else { self.ingress_families() };
+        Facts {
+            is_drained: self.weight() == 0,
+            is_last_resort: self.is_last_resort(),
+            ..self.stored_facts().decode(families)
         }
     }
 
-    /// Reports whether the candidate has ingress addresses, and all of them are down.
-    pub(super) fn is_down(self) -> bool {
-        let down = PerFamily::from_bits(self.fields[HEALTH_AT]);
-        down.any() && down == self.ingress_families()
+    /// Returns the facts for clients that get the clusterIP or the pods.
+    #[inline]
+    pub fn facts_inside(self) -> Facts {
+        let mut facts = self.facts().without_load_balancer();
+        // The entry lists only the pods that Kubernetes publishes.
+        if self.has(flag::PODS) {
+            facts.pods = Pods::Ready;
+        }
+        facts
     }
 
-    /// Reports whether the candidate is below the first step of the ladder for all clients, and no answer lists it behind a
-    /// working cluster.
-    pub(super) fn is_out_of_service(self) -> bool {
-        !self.has(flag::READY | flag::PODS)
-            || self.weight() == 0
-            || self.has_routing_flag(routing_flag::RESERVE)
-            || self.is_behind_gateway() && self.is_down()
+    #[inline]
+    pub(super) fn stored_facts(self) -> StoredFacts {
+        StoredFacts(u16_at(&self.fields, FACTS_AT))
+    }
+
+    /// Reports whether all [facts](CandidateEntry::facts) have their defaults, so that the ladder need not be asked.
+    #[inline]
+    pub fn has_no_fault(self) -> bool {
+        self.stored_facts() == StoredFacts::NO_FAULT && self.weight() > 0 && !self.is_last_resort()
+    }
+
+    /// Returns the same as [`Facts::is_ready`].
+    #[inline]
+    pub fn is_ready(self) -> bool {
+        self.stored_facts().is_ready()
+    }
+
+    #[inline]
+    pub fn is_last_resort(self) -> bool {
+        self.has_routing_flag(routing_flag::LAST_RESORT)
     }
 
     /// Returns the number of the candidate's group, or [`UNLISTED`]. Lower numbers get the traffic first.
@@ -280,13 +267,16 @@ impl CandidateEntry {
     /// the answers would be if its cluster failed.
     #[cold]
     pub fn failed(mut self) -> CandidateEntry {
-        let down = self.ingress_families().to_bits();
-        let fields = &mut self.fields;
-        fields[FLAGS_AT] &= !(flag::READY | flag::PODS);
-        fields[HEALTH_AT] = fields[HEALTH_AT] & !ingress_flag::PORT_UP | down;
-        // All addresses are down now, so the numbers of suspect ones are 0.
-        fields[SUSPECTS_AT..GROUP_AT].fill(0);
-        fields[ROUTING_FLAGS_AT] &= !routing_flag::HAS_ENDPOINTS;
+        let mut facts = self.facts();
+        facts.pods = Pods::Missing;
+        facts.has_false_condition = false;
+        for probes in [&mut facts.ipv4, &mut facts.ipv6].into_iter().flatten() {
+            *probes = Health::Down.into();
+        }
+        self.fields[FACTS_AT..].copy_from_slice(&StoredFacts::new(&facts).0.to_le_bytes());
+        self.fields[FLAGS_AT] &= !flag::PODS;
+        // All addresses are down now, so none is suspect.
+        self.fields[SUSPECTS_AT..GROUP_AT].fill(0);
         self
     }
 

@@ -2,16 +2,44 @@
 
 use super::candidate::ingress_flag;
 use super::{
-    CANDIDATE_COUNT_AT, CANDIDATE_OCTETS, COUNTS_AT, CandidateEntry, FLAGS_AT, GROUP_AT, GatewaySpans, HEALTH_AT,
-    INGRESS_DOWN, KIND_AT, MAX_UNIFORM_CANDIDATES, RuntimeState, SERVICE, SUSPECTS_AT, ServiceEntry, UNIFORM_SERVICE,
-    UNLISTED, UNREADY, WITH_GATEWAYS, WITH_GROUPS, WITH_SHARE_ENTRIES, WITH_STATES, WITH_UNREADY, flag, routing_flag,
+    CANDIDATE_COUNT_AT, CANDIDATE_OCTETS, COUNTS_AT, CandidateEntry, FACTS_AT, FLAGS_AT, GROUP_AT, GatewaySpans,
+    HEALTH_AT, INGRESS_DOWN, KIND_AT, MAX_UNIFORM_CANDIDATES, RuntimeState, SERVICE, SUSPECTS_AT, ServiceEntry,
+    UNIFORM_SERVICE, UNLISTED, UNREADY, WITH_GATEWAYS, WITH_GROUPS, WITH_SHARE_ENTRIES, WITH_STATES, WITH_UNREADY,
+    flag, routing_flag,
 };
+use crate::ladder::{Family, Rank};
 use crate::load::Shedding;
 use crate::model::ClusterId;
 use crate::table::map::name_end;
 
-/// Routing flags that the compact layout cannot store.
-const BELOW_FIRST_STEP: u8 = routing_flag::HAS_ENDPOINTS | routing_flag::RESERVE;
+/// Clients that get a candidate while another cluster of its group is working.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Audience {
+    All,
+    /// Those inside its cluster, because only its load balancer fails.
+    OwnCluster,
+    Nobody,
+    /// Some others, which the compact layout cannot express. Suspect addresses are listed last, for example.
+    Mixed,
+}
+
+impl Audience {
+    #[inline]
+    fn of(candidate: CandidateEntry) -> Audience {
+        if candidate.has_no_fault() {
+            return Audience::All;
+        }
+        let outside = candidate.facts().standing();
+        let inside = if candidate.is_behind_gateway() { outside } else { candidate.facts_inside().standing() };
+        if outside.is_listed(Family::Better, Rank::WORKING) {
+            Audience::Mixed
+        } else if inside.is_listed(Family::Better, Rank::WORKING) {
+            Audience::OwnCluster
+        } else {
+            Audience::Nobody
+        }
+    }
+}
 
 impl ServiceEntry<'_> {
     /// Writes this entry of the general layout to `compact` in a form for the fast path. Returns false if there is none.
@@ -94,7 +122,8 @@ impl ServiceEntry<'_> {
         }
 
         // If this group is uniform, one of its clusters works. It is then at the top of the ladder in every view.
-        let may_work = self.candidates().filter(|candidate| !self.has_groups() || !candidate.is_out_of_service());
+        let may_work =
+            self.candidates().filter(|candidate| !self.has_groups() || Audience::of(*candidate) != Audience::Nobody);
         let group = may_work.map(CandidateEntry::group).min()?;
         if group == UNLISTED {
             return None;
@@ -108,11 +137,18 @@ impl ServiceEntry<'_> {
 
     /// Reports whether the compact layout can store `member` together with the [`model_member`] of its group.
     fn fits_compact_layout(self, member: CandidateEntry, model: CandidateEntry) -> bool {
-        // While another member works, the state of a member can say that it is down or out of service.
-        let is_omitted = works(&model) && member.is_out_of_service();
-        let stored_verdicts = if works(&model) && member.is_down() { ingress_flag::VERDICTS } else { 0 };
+        let fits_state = if works(&model) {
+            match Audience::of(member) {
+                Audience::All | Audience::OwnCluster => plain_weight(member) == plain_weight(model),
+                Audience::Nobody => true,
+                Audience::Mixed => false,
+            }
+        } else {
+            // The answer fails open, so only the full path could tell different faults apart.
+            !member.stored_facts().has_more_than_readiness() && plain_weight(member) == plain_weight(model)
+        };
 
-        let ingress_flags = member.fields[HEALTH_AT] & !stored_verdicts;
+        let ingress_flags = member.fields[HEALTH_AT];
         let suspects = &member.fields[SUSPECTS_AT..GROUP_AT];
         let has_simple_addresses = match (ingress_flags, suspects, member.counts()) {
             (0, [0, 0], [1, 1, 0, 0]) => true,
@@ -121,11 +157,10 @@ impl ServiceEntry<'_> {
             }
             _ => false,
         };
-        let is_like_model = plain_weight(member) == plain_weight(model) && !member.has_routing_flag(BELOW_FIRST_STEP);
-        let has_simple_routing = (is_omitted || is_like_model)
+        let has_simple_routing = fits_state
             && !member.has_routing_flag(routing_flag::FIXED)
             && (member.drain_share() == 0 || !self.has_groups());
-        let has_simple_flags = member.flags() & !(flag::OVERLOADED | flag::READY) == flag::EXPOSED;
+        let has_simple_flags = member.flags() & !flag::OVERLOADED == flag::EXPOSED;
         let has_same_ports = member.ports_at() == model.ports_at();
         let has_same_families = member.counts().map(|count| count > 0) == model.counts().map(|count| count > 0);
         has_simple_addresses && has_simple_routing && has_simple_flags && has_same_ports && has_same_families
@@ -159,10 +194,10 @@ impl ServiceEntry<'_> {
         let fields = octets[entry.candidates_at()..].chunks_exact_mut(CANDIDATE_OCTETS);
         for (candidate, fields) in entry.candidates().zip(fields) {
             let RuntimeState { ready, shedding: Shedding { fraction, overloaded } } = changed_state(candidate, &change);
-            let mut flags = candidate.flags() & !(flag::READY | flag::OVERLOADED);
-            flags |= if ready { flag::READY } else { 0 };
+            let mut flags = candidate.flags() & !flag::OVERLOADED;
             flags |= if overloaded { flag::OVERLOADED } else { 0 };
             fields[FLAGS_AT..COUNTS_AT].copy_from_slice(&[flags, fraction]);
+            fields[FACTS_AT..].copy_from_slice(&candidate.stored_facts().with_readiness(ready).0.to_le_bytes());
         }
 
         // Another group may be active now.
@@ -202,26 +237,23 @@ fn plain_weight(candidate: CandidateEntry) -> Option<u16> {
 fn compact_state(member: CandidateEntry, model: CandidateEntry) -> u16 {
     let state = member.state().to_bits();
     if !works(&model) {
-        state
-    } else if member.is_out_of_service() {
-        state | UNREADY
-    } else if member.is_down() {
-        state | INGRESS_DOWN
-    } else {
-        state
+        return state;
+    }
+    match Audience::of(member) {
+        Audience::All => state,
+        Audience::OwnCluster => state | INGRESS_DOWN,
+        Audience::Nobody | Audience::Mixed => state | UNREADY,
     }
 }
 
-/// Reports whether a candidate without suspect addresses is at the first step of the ladder for all clients.
 fn works(candidate: &CandidateEntry) -> bool {
-    !candidate.is_out_of_service() && !candidate.is_down()
+    candidate.has_no_fault()
 }
 
 /// Reports whether `members` differ in more than the compact layout stores, so that the complete entry must follow it.
 fn has_failures(mut members: impl Iterator<Item = CandidateEntry> + Clone) -> bool {
     let weight = members.clone().next().map(CandidateEntry::weight);
-    members
-        .any(|member| member.is_down() || member.has_routing_flag(BELOW_FIRST_STEP) || Some(member.weight()) != weight)
+    members.any(|member| member.stored_facts().has_more_than_readiness() || Some(member.weight()) != weight)
 }
 
 /// Appends readiness and load shedding of each cluster to a compact entry, unless all are ready and shed no load. Returns

@@ -5,14 +5,16 @@ use std::net::IpAddr;
 
 use super::bindings::append_bindings;
 use super::candidate::ingress_flag;
+use super::facts::StoredFacts;
 use super::port_comparison::PortComparison;
 use super::ports::{DISTINCT_NAMES, PORT_COUNT, STARTING, WITH_BINDINGS};
 use super::{
-    ADDRESSES_AT, CANDIDATE_OCTETS, CLUSTER_AT, CandidateEntry, FLAGS_AT, GROUP_AT, HEALTH_AT, IngressHealth, KIND_AT,
+    ADDRESSES_AT, CANDIDATE_OCTETS, CLUSTER_AT, CandidateEntry, FACTS_AT, FLAGS_AT, GROUP_AT, HEALTH_AT, KIND_AT,
     PORTS_AT, Place, ROUTING_FLAGS_AT, SERVICE, SERVICE_WITH_SHARED_ADDRESSES, ServiceEntry, ServiceSettings, UNLISTED,
     WEIGHT_AT, WITH_GROUPS, WITH_SETTINGS, encode_limits, flag, routing_flag,
 };
 use crate::dns::names::Name;
+use crate::ladder::Facts;
 use crate::load::Shedding;
 use crate::model::{ClusterId, Label, Port, ServiceBinding};
 use crate::table::map::{NameKey, append_head};
@@ -30,7 +32,10 @@ pub(in crate::table) struct CandidateParts<'a> {
     /// Flag bits of this cluster's service, except [`flag::PODS`] and [`flag::OVERLOADED`], which the encoder sets.
     pub flags: u8,
     pub shedding: Shedding,
-    pub health: IngressHealth,
+    /// Facts for clients that get the ingress addresses. Those that follow from `place` are ignored.
+    pub facts: Facts,
+    /// Numbers of suspect IPv4 and IPv6 addresses. They are the last of their family in `ingress`.
+    pub suspect_counts: [u8; 2],
     /// Host names of the load balancers, which other clusters and external clients get instead of ingress addresses.
     pub aliases: &'a [Name],
     pub ingress: &'a [IpAddr],
@@ -156,7 +161,7 @@ impl Encoder {
         fields[FLAGS_AT..PORTS_AT].copy_from_slice(&[flags, fraction, ingress_v4, ingress_v6, cluster_v4, cluster_v6]);
         fields[PORTS_AT..ADDRESSES_AT].copy_from_slice(&ports.to_le_bytes());
         fields[ADDRESSES_AT..HEALTH_AT].copy_from_slice(&at.to_le_bytes());
-        let IngressHealth { down, suspect: [suspect4, suspect6], port_up } = parts.health;
+        let [suspect4, suspect6] = parts.suspect_counts;
         let clients = match parts.clients {
             ClientGroup::All => 0,
             ClientGroup::External => ingress_flag::EXTERNAL_ONLY,
@@ -165,12 +170,13 @@ impl Encoder {
         let aliases = if parts.aliases.is_empty() { 0 } else { ingress_flag::ALIASES };
         let gateway = if parts.is_behind_gateway { ingress_flag::GATEWAY } else { 0 };
         let [low, high] = parts.place.group.to_le_bytes();
-        fields[GROUP_AT..].copy_from_slice(&[low, high, parts.drain_share, parts.place.flags]);
+        fields[GROUP_AT..FACTS_AT].copy_from_slice(&[low, high, parts.drain_share, parts.place.flags]);
         fields[HEALTH_AT..GROUP_AT].copy_from_slice(&[
-            down.to_bits() | clients | aliases | gateway | port_up.to_bits() << ingress_flag::PORT_UP_SHIFT,
+            clients | aliases | gateway,
             suspect4.min(ingress_v4),
             suspect6.min(ingress_v6),
         ]);
+        fields[FACTS_AT..].copy_from_slice(&StoredFacts::new(&parts.facts).0.to_le_bytes());
 
         for (rule, place) in self.client_rules.iter_mut().zip(parts.other_places) {
             rule.extend_from_slice(&place.to_octets());

@@ -207,7 +207,10 @@ fn add_service(
     // A client inside a working cluster gets only the families of that cluster, and no IPv6 address of another one.
     let own = available().find(|s| s.distance == 0 && s.pods.is_empty());
     let existing = [ipv4, ipv6 && (families == FamilyRule::Any || !only_ipv4 || only_ipv6)];
-    let answered = [0, 1].map(|i| existing[i] && own.is_none_or(|own| has(own, i == 0)));
+    let mut answered = [0, 1].map(|i| existing[i] && own.is_none_or(|own| has(own, i == 0)));
+    // IPv6 is withheld while it fails and IPv4 works.
+    let [has_ready_ipv4, has_ready_ipv6] = [true, false].map(|v4| with_address.iter().any(|s| s.ready && has(s, v4)));
+    answered[1] &= has_ready_ipv6 || !has_ready_ipv4;
     let mut service_name = ExpectedName { pending: answered != existing, ..ExpectedName::default() };
     for (i, (v4, rtype)) in [(true, 1), (false, 28)].into_iter().enumerate() {
         let list = match own {

@@ -1,0 +1,174 @@
+//! State of a name as a whole. It follows IPv4 in each cluster that has this family.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Cause, Facts, Family, Rank, Standing};
+use crate::model::ClusterId;
+
+/// State of a name, worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NameState {
+    /// No cluster can serve some or all clients, or a maintenance page has replaced the clusters.
+    Down,
+    /// A cluster that would get traffic has failed or is drained, and another one has taken over.
+    FailedOver,
+    Serving,
+}
+
+impl NameState {
+    pub const ALL: [NameState; 3] = [NameState::Down, NameState::FailedOver, NameState::Serving];
+
+    pub fn label(self) -> &'static str {
+        match self {
+            NameState::Down => "down",
+            NameState::FailedOver => "failed_over",
+            NameState::Serving => "serving",
+        }
+    }
+}
+
+/// Cluster that has a name, in one of the name's orders.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Member {
+    /// Number of the order: 0 for the key `order`, then one for each entry of `clients`.
+    pub order: u8,
+    pub cluster: ClusterId,
+    /// Position in that order. Lower groups get the traffic first.
+    pub group: u16,
+    pub facts: Facts,
+}
+
+/// Standings of all clusters of one name, in all its orders.
+#[derive(Debug, Clone, Default)]
+pub struct NameStandings {
+    /// Members, sorted by their order.
+    ranked: Vec<RankedMember>,
+    order_count: usize,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct RankedMember {
+    member: Member,
+    standing: Standing,
+    /// True if the clients of the member's order get it, and their requests succeed.
+    gets_traffic: bool,
+}
+
+impl RankedMember {
+    fn is_page(&self) -> bool {
+        self.member.facts.is_last_resort
+    }
+
+    /// Reports whether the application can take requests in this cluster.
+    fn can_serve(&self) -> bool {
+        self.standing.step().can_serve() && !self.is_page()
+    }
+
+    fn serves(&self) -> bool {
+        self.gets_traffic && !self.is_page()
+    }
+
+    /// Returns the key by which the members of an order compete for the traffic. The lowest one wins.
+    fn place(&self) -> (Rank, u16) {
+        (self.standing.rank(Family::Ipv4), self.member.group)
+    }
+}
+
+impl NameStandings {
+    /// Replaces the content. `members` must be sorted by their order. `order_count` includes the orders without members.
+    pub fn set(&mut self, members: impl Iterator<Item = Member>, order_count: usize) {
+        self.order_count = order_count;
+        self.ranked.clear();
+        for member in members {
+            self.ranked.push(RankedMember { member, standing: member.facts.standing(), gets_traffic: false });
+        }
+        for order in self.ranked.chunk_by_mut(is_same_order) {
+            let best = order.iter().map(RankedMember::place).min();
+            for ranked in order {
+                ranked.gets_traffic = Some(ranked.place()) == best && ranked.standing.step().can_serve();
+            }
+        }
+    }
+
+    /// Returns the members of each order in which a cluster has the name. A maintenance page alone does not count.
+    fn orders(&self) -> impl Iterator<Item = &[RankedMember]> {
+        self.ranked.chunk_by(is_same_order).filter(|order| !order.iter().all(RankedMember::is_page))
+    }
+
+    /// Returns the worst state among the orders, or `None` if no order lists a cluster that has the name.
+    pub fn state(&self) -> Option<NameState> {
+        // A name that no cluster has any more still exists if it has a maintenance page.
+        let only_page = if self.ranked.is_empty() { None } else { Some(NameState::Down) };
+        self.orders().map(state_of_order).min().or(only_page)
+    }
+
+    /// Reports whether the name exists, but one of its orders lists no cluster that has it.
+    pub fn has_empty_order(&self) -> bool {
+        self.orders().count() < self.order_count
+    }
+
+    /// Reports whether the name is not down, but only one of the several clusters of an order could serve it.
+    pub fn is_on_last_cluster(&self) -> bool {
+        let has_last_cluster = self.orders().any(|order| {
+            order.iter().filter(|ranked| !ranked.is_page()).count() > 1
+                && order.iter().filter(|ranked| ranked.can_serve()).count() == 1
+        });
+        has_last_cluster && self.state() != Some(NameState::Down)
+    }
+
+    /// Reports whether `cluster` is the only one of an order that can serve the name and is not drained.
+    pub fn depends_on(&self, cluster: ClusterId) -> bool {
+        self.orders().any(|order| {
+            let usable = order.iter().filter(|ranked| ranked.can_serve() && !ranked.member.facts.is_drained);
+            usable.map(|ranked| ranked.member.cluster).eq([cluster])
+        })
+    }
+
+    /// Reports whether a cluster other than `cluster` can serve the name.
+    pub fn has_alternative_to(&self, cluster: ClusterId) -> bool {
+        self.ranked.iter().any(|ranked| ranked.member.cluster != cluster && ranked.can_serve())
+    }
+
+    /// Returns the number of orders whose clients `cluster` serves.
+    pub fn served_orders(&self, cluster: ClusterId) -> usize {
+        self.of(cluster).filter(|ranked| ranked.serves()).count()
+    }
+
+    /// Returns the best standing of a cluster among the orders. A share of 0 can drain it in only some of them.
+    pub fn standing(&self, cluster: ClusterId) -> Standing {
+        let standings = self.of(cluster).map(|ranked| ranked.standing);
+        standings.min_by_key(|standing| standing.rank(Family::Ipv4)).unwrap_or(Standing::worst(Cause::Absent))
+    }
+
+    /// Reports whether `cluster` has the name, and is not drained in all its orders.
+    pub fn is_expected_from(&self, cluster: ClusterId) -> bool {
+        self.of(cluster).any(|ranked| !ranked.member.facts.is_drained)
+    }
+
+    /// Returns the members without the maintenance pages.
+    pub fn clusters(&self) -> impl Iterator<Item = &Member> {
+        self.ranked.iter().filter(|ranked| !ranked.is_page()).map(|ranked| &ranked.member)
+    }
+
+    /// Returns the clusters and maintenance pages that get traffic and can serve it.
+    pub fn destinations(&self) -> impl Iterator<Item = &Member> {
+        self.ranked.iter().filter(|ranked| ranked.gets_traffic).map(|ranked| &ranked.member)
+    }
+
+    fn of(&self, cluster: ClusterId) -> impl Iterator<Item = &RankedMember> {
+        self.ranked.iter().filter(move |ranked| ranked.member.cluster == cluster && !ranked.is_page())
+    }
+}
+
+fn is_same_order(left: &RankedMember, right: &RankedMember) -> bool {
+    left.member.order == right.member.order
+}
+
+fn state_of_order(order: &[RankedMember]) -> NameState {
+    let Some(serving) = order.iter().find(|ranked| ranked.serves()) else { return NameState::Down };
+    let (best_rank, active_group) = serving.place();
+    let has_moved =
+        order.iter().map(RankedMember::place).any(|(rank, group)| group <= active_group && rank > best_rank);
+    if has_moved { NameState::FailedOver } else { NameState::Serving }
+}
