@@ -20,6 +20,8 @@ const MAX_PREFIX_LABELS: usize = 8;
 const QTYPE_QCLASS_LENGTH: usize = 4;
 /// Offset of the end of the longest question in a message.
 const MAX_QUESTION_END: usize = HEADER_LENGTH + MAX_PLAIN_NAME + QTYPE_QCLASS_LENGTH;
+/// The four counts in the header of a message with one question and no records.
+const ONLY_QUESTION: [u8; 8] = [0, 1, 0, 0, 0, 0, 0, 0];
 
 /// Query as read by the fast parser: one question of class IN. One instance is reused for all queries.
 #[repr(C)]
@@ -82,13 +84,12 @@ impl PlainQuery {
         &mut self,
         buffer: &[u8],
         length: usize,
-        zone: impl Fn(&[u8], bool) -> Option<(Z, usize)>,
+        zone: impl Fn(&[u8], bool) -> Option<(Z, usize)> + Copy,
     ) -> Option<(NamePrefix, Z)> {
         // Every buffer that can hold a response can also hold the longest question.
         let message: &[u8; MAX_QUESTION_END] = buffer.first_chunk()?;
-        // The four counts are read as one number. QR and OPCODE must be 0.
-        let counts = u64::from_be_bytes(*octets_at(message, 4));
-        if message[2] & 0xF8 != 0 || counts >> 48 != 1 {
+        // The flags and QDCOUNT are read as one number. QR and OPCODE must be 0, and QDCOUNT must be 1.
+        if u32::from_be_bytes(*octets_at(message, 2)) & 0xF800_FFFF != 1 {
             return None;
         }
 
@@ -96,7 +97,7 @@ impl PlainQuery {
         let (prefix, (zone, octets)) =
             match self.service_labels().and_then(|(prefix, rest)| Some((prefix, zone(rest, true)?))) {
                 Some(found) => found,
-                None => self.walk_labels(message, &zone)?,
+                None => self.walk_labels(message, zone)?,
             };
 
         // A zone's name ends within `name`, which is shorter than 256 octets, so the end is within the buffer.
@@ -108,7 +109,7 @@ impl PlainQuery {
         }
         self.qtype = read_u16(qtype_qclass, 0);
         self.edns = None;
-        if counts != 1 << 48 {
+        if message[4..HEADER_LENGTH] != ONLY_QUESTION {
             read_additional(&buffer[..length], end + QTYPE_QCLASS_LENGTH, &mut self.edns)?;
         }
         Some((prefix, zone))
@@ -119,11 +120,19 @@ impl PlainQuery {
     /// octets.
     #[inline(always)]
     fn service_labels(&self) -> Option<(NamePrefix, &[u8])> {
+        let end = self.end_of_two_labels(0)?;
         let is_port = self.name[1] == b'_';
-        let start = if is_port { self.end_of_two_labels(0)? } else { 0 };
-        let end = self.end_of_two_labels(start)?;
-        let last = NamePart { start: start as u8, length: (end - start) as u8 };
-        Some((NamePrefix { labels: if is_port { 4 } else { 2 }, last_two: last }, &self.name[end..HALF_NAME]))
+        if is_port {
+            return Some(self.split_prefix(4, end, self.end_of_two_labels(end)?));
+        }
+        Some(self.split_prefix(2, 0, end))
+    }
+
+    /// Returns the prefix of `labels` labels whose last two are at `start..end`, and the rest of the name.
+    #[inline(always)]
+    fn split_prefix(&self, labels: usize, start: usize, end: usize) -> (NamePrefix, &[u8]) {
+        let last_two = NamePart { start: start as u8, length: (end - start) as u8 };
+        (NamePrefix { labels, last_two }, &self.name[end..HALF_NAME])
     }
 
     /// Returns the offset after the two labels at offset `start` of the name; `None` if invalid or beyond [`HALF_NAME`].
@@ -133,9 +142,9 @@ impl PlainQuery {
         let second = start + 1 + first_length;
         let second_length = usize::from(self.name[second % HALF_NAME]);
         let end = second + 1 + second_length;
-        // 0 is the root, and values above 63 are compression pointers or unused label types.
-        let are_labels = first_length.wrapping_sub(1) < 63 && second_length.wrapping_sub(1) < 63;
-        (are_labels && end <= HALF_NAME).then_some(end)
+        // 0 is the root. Values above 63 are compression pointers or unused label types, and put `end` beyond the limit.
+        const { assert!(HALF_NAME <= 64) };
+        (first_length != 0 && second_length != 0 && end <= HALF_NAME).then_some(end)
     }
 
     /// Finds the zone of the queried name when the usual forms, such as `SERVICE.NAMESPACE.ZONE`, did not match. Tries the
@@ -145,7 +154,7 @@ impl PlainQuery {
     fn walk_labels<Z>(
         &mut self,
         message: &[u8; MAX_QUESTION_END],
-        zone: &impl Fn(&[u8], bool) -> Option<(Z, usize)>,
+        zone: impl Fn(&[u8], bool) -> Option<(Z, usize)>,
     ) -> Option<(NamePrefix, (Z, usize))> {
         self.copy_lowercase_half(message, HALF_NAME);
         // Offsets of the last two removed labels, and of the rest.
