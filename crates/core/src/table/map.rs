@@ -125,8 +125,8 @@ fn tag(hash: u64) -> usize {
 /// Returns the entry that a slot's value points to, if the hash bits stored in that value (the tag) match `hash`.
 #[inline(always)]
 fn match_tag(pointer: *mut EntryHead, hash: u64) -> Option<*mut EntryHead> {
-    let entry = pointer.map_addr(|address| address ^ tag(hash) << TAG_SHIFT);
-    (entry.addr() <= ADDRESS).then_some(entry)
+    let tag = tag(hash);
+    (pointer.addr() >> TAG_SHIFT == tag).then_some(pointer.wrapping_byte_sub(tag << TAG_SHIFT))
 }
 
 fn untagged(pointer: *mut EntryHead) -> *mut EntryHead {
@@ -342,14 +342,16 @@ impl PinnedMap<'_> {
     #[inline(always)]
     fn first_match(&self, hash: u64, attempts: impl Iterator<Item = ()>) -> Option<*mut EntryHead> {
         let slots = self.slots();
+        // Read before the loop, because the compiler would read the field again after each atomic load.
+        let cells = &*slots.cells;
         let mut index = slots.first_slot(hash);
         for () in attempts {
-            let entry = self.guard.protect(&slots.cells[index], Ordering::Acquire);
+            let entry = self.guard.protect(&cells[index], Ordering::Acquire);
             let found = match_tag(entry, hash);
             if found.is_some() || entry.is_null() {
                 return found;
             }
-            index = (index + 1) & (slots.cells.len() - 1);
+            index = (index + 1) & (cells.len() - 1);
         }
         None
     }
