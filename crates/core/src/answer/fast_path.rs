@@ -38,19 +38,21 @@ const MAX_UNIFORM_ANSWER: usize = MAX_UNIFORM_CANDIDATES * A_RECORD;
 #[inline(always)]
 pub(super) fn is_eligible(plain: &PlainQuery, labels: usize, zone: &Zone) -> bool {
     // The answer's OPT record may only need a client subnet and a cookie.
-    let has_simple_edns = plain.edns.as_ref().is_none_or(|edns| edns.version == 0 && !edns.nsid);
+    if plain.edns.as_ref().is_some_and(|edns| edns.version != 0 || edns.nsid) {
+        return false;
+    }
     if !zone.allows_fast_path() {
         // The zone file can have records of other types at a host name, such as MX and CAA.
-        return zone.has_hosts() && matches!(plain.qtype, rtype::A | rtype::AAAA | rtype::HTTPS) && has_simple_edns;
+        return zone.has_hosts() && matches!(plain.qtype, rtype::A | rtype::AAAA | rtype::HTTPS);
     }
-    let expected_labels = match plain.qtype {
-        rtype::A => SERVICE_LABELS,
-        rtype::SRV => PORT_LABELS + SERVICE_LABELS,
+    match plain.qtype {
+        // A and AAAA are in this range, so they need only one comparison.
+        ..rtype::SRV => labels == SERVICE_LABELS,
+        rtype::SRV => labels == PORT_LABELS + SERVICE_LABELS,
         // Types that are not data (RFC 6895 section 3.1), and DS, which belongs to the parent zone.
-        rtype::OPT | rtype::DS | rtype::NXNAME.. => return false,
-        _ => SERVICE_LABELS,
-    };
-    labels == expected_labels && has_simple_edns
+        rtype::OPT | rtype::DS | rtype::NXNAME.. => false,
+        _ => labels == SERVICE_LABELS,
+    }
 }
 
 /// Reports whether a compact entry certainly has the active group. The states of whole clusters can make another one active.
@@ -86,11 +88,10 @@ impl FastAnswer<'_> {
             return None;
         }
         let question_end = self.plain.end();
-        let header = self.zone.a_record_header;
         // The assertion below ensures that the records fit.
         let records = buffer.get_mut(question_end..)?.first_chunk_mut::<MAX_UNIFORM_ANSWER>()?.as_chunks_mut().0;
         let candidates = EqualCandidates::new(table, entry, self.zone, random)?;
-        let count = candidates.draw_into(records, |address| header.with_address(address), random);
+        let count = candidates.draw_into(records, self.zone.a_record_header, random);
         let length = count * A_RECORD;
         let counts = [count as u16, 0, 0];
         Some(finish(self.plain, self.use_subnet, RcodeClass::NoError, counts, 0, buffer, question_end + length))
@@ -169,7 +170,7 @@ impl FastAnswer<'_> {
                 let addresses = ranking.draw_addresses(random);
                 let header = ARecordHeader::new(view.ttl);
                 for (record, address) in space.as_chunks_mut().0.iter_mut().zip(addresses) {
-                    *record = header.with_address(address.bits());
+                    header.write(record, address.bits());
                 }
                 (addresses.len() * A_RECORD, [addresses.len() as u16, 0, 0])
             }

@@ -17,6 +17,7 @@ use ranked::{band_length, group_length, sort};
 use super::order::draw_weighted;
 use super::targets::{PRIORITY_STEP, WeightScale};
 use super::{ServiceView, SrvNumbers, TargetName};
+use crate::dns::wire::record::{A_RECORD, ARecordHeader, swap_addresses};
 use crate::load::Shedding;
 use crate::location::DistanceRank;
 use crate::model::ClusterId;
@@ -237,12 +238,12 @@ impl<'a> EqualCandidates<'a> {
     }
 
     /// Fills `records` with the addresses, shuffled like [`UniformRanking::draw_addresses`], and returns how many the
-    /// answer has. `encode` makes a record from an IPv4 address whose octets are in little-endian order.
+    /// answer has.
     #[inline(always)]
-    pub fn draw_into<T: Copy>(self, records: &mut [T], encode: impl Fn(u32) -> T, random: &mut Random) -> usize {
-        // All records are written in the order of the entry and then swapped in place.
+    pub(crate) fn draw_into(self, records: &mut [[u8; A_RECORD]], header: ARecordHeader, random: &mut Random) -> usize {
+        // All records are written in the order of the entry and then their addresses are swapped in place.
         for (record, addresses) in records.iter_mut().zip(self.addresses) {
-            *record = encode(u64::from_le_bytes(*addresses) as u32);
+            header.write(record, u64::from_le_bytes(*addresses) as u32);
         }
         let len = self.addresses.len().min(MAX_UNIFORM_CANDIDATES);
         let count = self.limits.equal_address_count(len);
@@ -250,8 +251,7 @@ impl<'a> EqualCandidates<'a> {
         // The last record needs no draw.
         for n in 0..count.min(len - 1) {
             let drawn = n + draws.below((len - n) as u32) as usize;
-            // `swap` would copy a record through the stack.
-            (records[n], records[drawn]) = (records[drawn], records[n]);
+            swap_addresses(records, n, drawn);
         }
         count
     }

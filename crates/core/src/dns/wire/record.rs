@@ -1,6 +1,7 @@
 //! Format of resource records (RFC 1035 section 4.1.3) whose owner is a compression pointer.
 
 use super::{QUESTION_POINTER, class, rtype};
+use crate::dns::names::octets_at;
 
 /// Maximum length of an RRset in octets. With header, question and OPT record, it fits into a message of
 /// 65,535 octets.
@@ -66,9 +67,19 @@ impl ARecordHeader {
         ARecordHeader(u128::from_le_bytes(header))
     }
 
-    /// Returns the complete A record. `address` is `u32::from_le_bytes` of the four octets of the IPv4 address.
+    /// Writes the complete A record. `address` is `u32::from_le_bytes` of the four octets of the IPv4 address.
     #[inline(always)]
-    pub(crate) fn with_address(self, address: u32) -> [u8; A_RECORD] {
-        (self.0 | u128::from(address) << (8 * RR_HEADER)).to_le_bytes()
+    pub(crate) fn write(self, record: &mut [u8; A_RECORD], address: u32) {
+        *record = self.0.to_le_bytes();
+        record[RR_HEADER..].copy_from_slice(&address.to_le_bytes());
     }
+}
+
+/// Exchanges the addresses of the A records at the indexes `a` and `b`, which may be equal.
+#[inline(always)]
+pub(crate) fn swap_addresses(records: &mut [[u8; A_RECORD]], a: usize, b: usize) {
+    let address_a: [u8; 4] = *octets_at(&records[a], RR_HEADER);
+    let address_b: [u8; 4] = *octets_at(&records[b], RR_HEADER);
+    records[a][RR_HEADER..].copy_from_slice(&address_b);
+    records[b][RR_HEADER..].copy_from_slice(&address_a);
 }
