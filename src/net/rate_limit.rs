@@ -154,29 +154,23 @@ impl RateLimiter {
             self.until_counted -= 1;
             return action;
         }
-        self.count(action, responder, index, table, buffer, counters)
+        let Some(network) = self.count(action, responder.client_address(index), counters) else { return action };
+        cold_path();
+        self.limit_busy_network(network, action, responder, index, table, buffer, counters)
     }
 
-    /// Charges a response to the token bucket of its client network, and applies the limit if that bucket is empty. Also
-    /// chooses the next response to count.
+    /// Charges a response to the token bucket of its client network, and chooses the next response to count. Returns the
+    /// hash of the network if its bucket is empty.
     #[inline(never)]
-    fn count(
-        &mut self,
-        action: ResponseAction,
-        responder: &mut Responder,
-        index: usize,
-        table: &PinnedTable<'_>,
-        buffer: &mut [u8],
-        counters: &mut UdpCounters,
-    ) -> ResponseAction {
+    fn count(&mut self, action: ResponseAction, client: &IpAddr, counters: &mut UdpCounters) -> Option<u64> {
         // On average, `SAMPLING` - 1 responses are skipped.
         self.until_counted = if self.sampling == 1 { 0 } else { self.random.below(2 * SAMPLING - 1) };
-        let ResponseAction::Send { length, outcome } = action else { return action };
+        let ResponseAction::Send { outcome, .. } = action else { return None };
         if self.rate.interval == 0 || outcome.has_valid_cookie || outcome.view != ViewClass::External {
-            return action;
+            return None;
         }
 
-        let network = hash_network(responder.client_address(index), self.seed);
+        let network = hash_network(client, self.seed);
         let now = self.now;
         let cost = self.rate.interval * self.sampling;
         let capacity = self.rate.capacity;
@@ -185,7 +179,7 @@ impl RateLimiter {
         if used + cost <= capacity {
             // This can overwrite the count of another worker, which only delays the second step.
             bucket.full_at.store(now.wrapping_add(used + cost), Relaxed);
-            return action;
+            return None;
         }
 
         cold_path();
@@ -193,7 +187,7 @@ impl RateLimiter {
         if used < capacity {
             bucket.full_at.store(now.wrapping_add(capacity), Relaxed);
         }
-        self.limit_busy_network(network, (length, outcome), responder, index, table, buffer, counters)
+        Some(network)
     }
 
     /// Decides whether to send, shorten or drop a response to a client network that is near or above the rate limit.
@@ -202,14 +196,14 @@ impl RateLimiter {
     fn limit_busy_network(
         &mut self,
         network: u64,
-        (length, outcome): (u16, AnswerOutcome),
+        action: ResponseAction,
         responder: &mut Responder,
         index: usize,
         table: &PinnedTable<'_>,
         buffer: &mut [u8],
         counters: &mut UdpCounters,
     ) -> ResponseAction {
-        let action = ResponseAction::Send { length, outcome };
+        let ResponseAction::Send { length, outcome } = action else { return action };
         let Some(limit) = table.response_limit() else { return action };
         let now = self.now;
         let interval = self.rate.interval;
