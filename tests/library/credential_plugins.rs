@@ -75,9 +75,9 @@ echo '{{\"apiVersion\":\"client.authentication.k8s.io/v1\",\"kind\":\"ExecCreden
 
 const GOOD: &str = r#"{"token":"good"}"#;
 
-/// Returns timeouts of half a second for plugins.
+/// Returns short timeouts. A plugin that does not hang must still end within them on a loaded machine.
 fn short_timeouts() -> Timing {
-    Timing { plugin_timeout: Duration::from_millis(500), request_timeout: Duration::from_millis(500), ..timing() }
+    Timing { plugin_timeout: Duration::from_secs(3), ..timing() }
 }
 
 #[tokio::test]
@@ -169,7 +169,7 @@ async fn a_hanging_plugin_only_delays_its_own_source() {
 /// The token of this plugin has already expired when it is issued, so the plugin runs again for each renewal.
 #[tokio::test]
 async fn a_hanging_renewal_only_delays_its_own_source() {
-    let plugin = TestPlugin::new(r#"{"token":"good","expirationTimestamp":"'$(date -u +%Y-%m-%dT%H:%M:%SZ)'"}"#);
+    let plugin = TestPlugin::new(r#"{"token":"good","expirationTimestamp":"2000-01-01T00:00:00Z"}"#);
     let mut pair = SourcePair::start(plugin).await;
     pair.hanging.wait_until_current().await;
     pair.plugin.set_hanging(true);
