@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use signpost_core::answer::{CandidateExplanation, ServiceExplanation, explain_service};
+use signpost_core::answer::{CandidateExplanation, CandidateView, ServiceExplanation, explain_service};
 use signpost_core::dns::names::Name;
 use signpost_core::dns::wire::Question;
 use signpost_core::ladder::{Family, Step};
@@ -130,11 +130,12 @@ pub fn desired(
     }
 }
 
-/// Reports whether the `stored` object must keep its standby cluster. That is the case if the object lists all addresses of
+/// Reports whether the `stored` object must keep its standby cluster. That is the case if the object lists all IPv4 addresses of
 /// the active clusters as failing, and no probe of this instance has reached one of them yet (`unconfirmed`).
 fn keeps_standby(service: &ServiceExplanation, unconfirmed: &[IpAddr], stored: &Content) -> bool {
     let active = service.candidates.iter().filter(|candidate| candidate.role.band.is_ok());
-    let mut active_addresses = active.flat_map(|candidate| &candidate.view).flat_map(|view| &view.addresses);
+    let mut active_addresses =
+        active.flat_map(|candidate| &candidate.view).flat_map(|view| deciding_addresses(&view.addresses, true));
     let mut standbys = service.candidates.iter().filter(|candidate| candidate.role.band == Err(Omission::Standby));
     active_addresses.all(|address| unconfirmed.contains(address))
         && standbys.any(|standby| stored.clusters.contains_key(&standby.name))
@@ -176,39 +177,40 @@ impl LocalData {
         let is_weighted = routing(state.control.config()) == ProviderRouting::Route53Weighted;
         for candidate in service.candidates.iter().filter(|candidate| candidate.role.band != Err(Omission::Unlisted)) {
             let Some(view) = &candidate.view else { continue };
-            let is_unconfirmed = view.addresses.iter().all(|address| local.unconfirmed.contains(address));
             let backends = backends.iter().filter(|backend| backend.cluster == candidate.cluster);
-            let addresses = view.addresses.iter().copied().filter(|address| service.families[family_index(address)]);
-            let [ipv4_step, ipv6_step, step] = [Family::Ipv4, Family::Ipv6, Family::Better]
-                .map(|family| if is_unconfirmed { Step::Failing } else { view.standing.rank(family).step() });
+            let addresses =
+                view.addresses.iter().copied().filter(|address| address.is_ipv4() || !service.withholds_ipv6);
+            let steps = family_steps(view, &local.unconfirmed);
             let part = ClusterPart {
                 addresses: addresses.collect(),
                 hostnames: backends.flat_map(|backend| &backend.hostnames).map(ToString::to_string).collect(),
-                step,
+                step: steps[0].min(steps[1]),
                 group: view.group,
                 weight: is_weighted.then_some(view.weight),
             };
             // An address that fails its probes is not dead if a directive keeps it in service.
-            let is_in_service = view.standing.rank(Family::Better).step().can_serve();
             let mut dead = BTreeSet::from_iter(local.unconfirmed.iter().copied());
             for address in &down {
-                let is_served = is_in_service && view.addresses.contains(address) && !view.down[family_index(address)];
+                let is_served = steps[family_index(address)].can_serve() && view.addresses.contains(address);
                 if !is_served {
                     dead.insert(*address);
                 }
             }
             let is_drained = candidate.weight == 0;
-            local
-                .clusters
-                .insert(candidate.name.clone(), KnownCluster { part, steps: [ipv4_step, ipv6_step], dead, is_drained });
+            local.clusters.insert(candidate.name.clone(), KnownCluster { part, steps, dead, is_drained });
         }
 
         for (v4, has_family) in [true, false].into_iter().zip(service.families) {
             if !has_family {
                 continue;
             }
+            let can_ipv4_serve = local.selected.keys().any(|name| local.clusters[name].steps[0].can_serve());
             for (candidate, addresses) in select(service, v4, &local.unconfirmed) {
                 let known = local.clusters.get(&candidate.name).expect("a selected cluster is listed and has a view");
+                // The table does not know that these addresses have failed, or it would withhold them itself.
+                if !v4 && can_ipv4_serve && !known.steps[1].can_serve() {
+                    continue;
+                }
                 merge::add(&mut local.selected, &candidate.name, &known.part, addresses);
             }
         }
@@ -240,6 +242,20 @@ impl LocalData {
         }
         down
     }
+}
+
+/// Returns the steps of a cluster for IPv4 and IPv6. A family whose addresses are all `unconfirmed` is failing.
+fn family_steps(view: &CandidateView, unconfirmed: &[IpAddr]) -> [Step; 2] {
+    [true, false].map(|v4| {
+        let is_unconfirmed = deciding_addresses(&view.addresses, v4).all(|address| unconfirmed.contains(address));
+        if is_unconfirmed { Step::Failing } else { view.standing.rank(Family::new(v4)).step() }
+    })
+}
+
+/// Returns the IPv4 (`v4`) or IPv6 addresses, or those of the other family if there are none.
+fn deciding_addresses(addresses: &[IpAddr], v4: bool) -> impl Iterator<Item = &IpAddr> {
+    let has_family = addresses.iter().any(|address| address.is_ipv4() == v4);
+    addresses.iter().filter(move |address| !has_family || address.is_ipv4() == v4)
 }
 
 /// Reports whether a directive forces the service `key` up in `cluster`.
@@ -330,4 +346,32 @@ fn aws_region(cluster: &ClusterConfig, config: &Config) -> Option<&'static str> 
     candidates
         .min_by_key(|(name, there)| (**name != *region.0, here.kilometers_to(*there), *name))
         .map(|(name, _)| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use signpost_core::ladder::Standing;
+    use signpost_core::routing::Band;
+
+    use super::*;
+
+    #[test]
+    fn a_family_that_failed_before_a_restart_stays_failing_while_the_other_one_works() {
+        let [ipv4, ipv6] = ["192.0.2.1", "2001:db8::1"].map(|text| text.parse::<IpAddr>().unwrap());
+        let view = |addresses| CandidateView {
+            band: Band::OWN_CLUSTER,
+            standing: Standing::WORKING,
+            group: 0,
+            has_share: false,
+            weight: 100,
+            addresses,
+            aliases: Vec::new(),
+            down: [false; 2],
+            suspect: false,
+            unresponsive: false,
+        };
+        assert_eq!(family_steps(&view(vec![ipv4, ipv6]), &[ipv4]), [Step::Failing, Step::Working]);
+        assert_eq!(family_steps(&view(vec![ipv4, ipv6]), &[ipv6]), [Step::Working, Step::Failing]);
+        assert_eq!(family_steps(&view(vec![ipv4]), &[]), [Step::Working; 2]);
+    }
 }
