@@ -11,7 +11,9 @@ use crate::index::tests::hosts::{gateway, gateway_key, route};
 use crate::ladder::NameState;
 use crate::model::directive::{Directive, DirectiveAction};
 use crate::model::probe_spec::ProbeSpec;
-use crate::model::{Condition, GatewayKind, HTTPS_PORT, RequestSplit, Route, RouteBranch};
+use crate::model::{
+    Condition, GatewayKind, GatewayListener, HTTP_PORT, HTTPS_PORT, ListenerProtocol, RequestSplit, Route, RouteBranch,
+};
 use crate::random::Random;
 use crate::settings::{ClaimRule, HealthConfig, Namespaces, ProbeThresholds, QuorumConfig};
 use crate::table::ClientAddress;
@@ -336,6 +338,41 @@ fn missing_pods_count_beside_a_false_condition() {
         all.finish();
         all.expect_at_once(&[[104, 1, 0, 1]]);
     }
+}
+
+#[test]
+fn a_broken_port_counts_beside_a_false_condition() {
+    let mut all = Gateways::new(1, true, Some("https"), 0);
+    for cluster in 0..2 {
+        let address = format!("104.{cluster}.0.1");
+        let Object::Gateway(mut gateway) = gateway(GatewayKind::Gateway, None, Some(&address)) else {
+            panic!("not a Gateway")
+        };
+        let https = gateway.listeners[0].clone();
+        gateway.listeners.push(GatewayListener {
+            name: "http".into(),
+            port: HTTP_PORT,
+            protocol: ListenerProtocol::Http,
+            ..https
+        });
+        gateway.programmed = Condition::False("Invalid".into());
+        if cluster == 0 {
+            gateway.listeners[0].programmed = Condition::False("InvalidCertificateRef".into());
+        }
+        let Object::Service(mut service) = service("s0") else { panic!("not a Service") };
+        service.ports.push(Port { number: HTTPS_PORT, ..service.ports[0].clone() });
+        let ingress = vec![address.parse().unwrap()];
+        all.put(
+            cluster,
+            Object::Service(Service { exposure: Exposure::LoadBalancer, ingress, exported: false, ..service }),
+        );
+        all.put(cluster, Object::Gateway(gateway));
+        all.finish();
+        all.probe(cluster, None, ProbeState::Up);
+        all.probe(cluster, Some(name(0)), ProbeState::Up);
+    }
+    all.finish();
+    all.expect_at_once(&[[104, 1, 0, 1]]);
 }
 
 #[test]

@@ -168,7 +168,9 @@ impl<'a> BackendBuilder<'a> {
         let first = best_paths[0];
 
         // Even with a ready path, the gateway fails for clients of a broken port or of a failing rule.
-        let broken_port = if grade == Grade::Ready { broken_port_reason(&paths, &self.ports_elsewhere) } else { None };
+        // If all listeners have a fault, that is a false condition, which a probe can refute.
+        let has_sound_port = paths.iter().any(|path| path.served_ports().next().is_some());
+        let broken_port = if has_sound_port { broken_port_reason(&paths, &self.ports_elsewhere) } else { None };
         let failing_part = broken_port.or_else(|| paths.iter().find_map(|path| path.failing_rule.clone()));
         let has_endpoints = grade > Grade::WithoutEndpoints;
         let has_failing_part = has_endpoints && failing_part.is_some();
@@ -186,7 +188,7 @@ impl<'a> BackendBuilder<'a> {
         }
 
         let mut serving_paths = accepted_paths;
-        prefer(&mut serving_paths, |path| path.ports.iter().any(|(port, _)| path.serves(*port)));
+        prefer(&mut serving_paths, |path| path.served_ports().next().is_some());
         let ports = client_ports(&serving_paths);
         let bindings = https_bindings(&serving_paths);
         let mut probe = self.gateway_probe(&best_paths, &serving_paths, &ports);

@@ -238,12 +238,20 @@ struct ClusterPaths<'a> {
     paths: Vec<Path<'a>>,
 }
 
-/// Tells each cluster that has a broken port on which ports the other clusters serve the host name with a ready path.
+/// Returns the grade from which a path shows what its cluster serves. Only ready paths count while the application has one.
+/// Otherwise, a false condition in all clusters would hide that one of them lacks a port or a part.
+fn serving_grade(clusters: &[ClusterPaths<'_>]) -> Grade {
+    let to_application = clusters.iter().flat_map(|cluster| &cluster.paths).filter(|path| path.rule.has_backends());
+    to_application.map(|path| path.grade).max().map_or(Grade::Ready, |best| best.max(Grade::Doubtful))
+}
+
+/// Tells each cluster that has a broken port on which ports the other clusters serve the host name.
 fn compare_ports(clusters: &mut [ClusterPaths<'_>]) {
+    let serving_grade = serving_grade(clusters);
     let mut ready_ports = Vec::new();
     for cluster in clusters.iter() {
-        for path in cluster.paths.iter().filter(|path| path.grade == Grade::Ready) {
-            ready_ports.extend(path.ports.iter().map(|(port, _)| (cluster.builder.id, *port)));
+        for path in cluster.paths.iter().filter(|path| path.grade >= serving_grade) {
+            ready_ports.extend(path.served_ports().map(|port| (cluster.builder.id, port)));
         }
     }
     for ClusterPaths { builder, paths, .. } in clusters {
@@ -265,11 +273,7 @@ fn compare_parts(clusters: &mut [ClusterPaths<'_>], profile: &mut NameProfile) {
         return;
     }
 
-    // A false condition in all clusters must not hide that one of them lacks a part.
-    let to_application = clusters.iter().flat_map(|cluster| &cluster.paths).filter(|path| path.rule.has_backends());
-    let has_ready_application = to_application.map(|path| path.grade).max().is_none_or(|best| best == Grade::Ready);
-    let serving_grade = if has_ready_application { Grade::Ready } else { Grade::Doubtful };
-
+    let serving_grade = serving_grade(clusters);
     let mut served = Vec::new();
     for ClusterPaths { builder, paths, .. } in clusters.iter() {
         for path in paths {

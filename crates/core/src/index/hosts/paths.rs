@@ -196,6 +196,11 @@ impl<'a> Path<'a> {
         self.unready.get_or_insert(reason);
     }
 
+    /// Returns the ports that the path [serves](Path::serves).
+    pub fn served_ports(&self) -> impl Iterator<Item = NonZeroU16> {
+        self.ports.iter().map(|(port, _)| *port).filter(|port| self.serves(*port))
+    }
+
     /// Reports whether this path has a listener without a fault on `port`. Evidence against other links is not
     /// considered.
     pub fn serves(&self, port: NonZeroU16) -> bool {
