@@ -247,6 +247,11 @@ fn match_type<'a>(view: &ServiceView<'a>, part: ServicePart<'a>, qtype: u16, scr
     let pending = match part {
         // The hidden family is needed as soon as it recovers, or the client's own cluster fails.
         ServicePart::Backends(AddressSource::Service) if scratch.summary.hides_family(view.families) => true,
+        ServicePart::Backends(AddressSource::Selected(index))
+            if scratch.candidates[usize::from(index)].withholds_ipv6() =>
+        {
+            true
+        }
         ServicePart::Backends(source) => ![true, false].into_iter().any(|v4| view.has_addresses(v4, source, scratch)),
         ServicePart::Port(ports) => view.find_targets(ports, scratch).is_none(),
         ServicePart::Binding(_) => false,

@@ -36,6 +36,7 @@ impl<'a> ServiceView<'a> {
     pub fn has_addresses(&self, v4: bool, source: AddressSource, scratch: &Scratch) -> bool {
         match source {
             AddressSource::Service => scratch.summary.family_omission(v4, self.families).is_none(),
+            AddressSource::Selected(index) if !v4 && scratch.candidates[usize::from(index)].withholds_ipv6() => false,
             AddressSource::Cluster(index) | AddressSource::Selected(index) => {
                 scratch.candidates[usize::from(index)].addresses.family(v4).count > 0
             }

@@ -7,9 +7,10 @@
 use std::net::IpAddr;
 
 use super::affinity::rendezvous_score;
+use super::group::contender;
 use super::order::draw_weighted;
 use super::{Omission, Scratch, Selection, ServiceView, VisibleCandidate};
-use crate::ladder::Family;
+use crate::ladder::{ActiveGroup, Family};
 use crate::random::{Draws, Random};
 
 /// Inputs that decide between equally good clusters if the answer can contain only one.
@@ -22,7 +23,9 @@ pub struct TieBreaker<'r> {
 impl Scratch {
     /// Returns the rule that selects the clusters among which [`ServiceView::select_first`] chooses.
     pub(super) fn alias_selection(&self) -> Selection {
-        Selection::among(&self.candidates, Family::Better, |_| true)
+        let with_address = self.candidates.iter().filter(|candidate| candidate.state.has_address());
+        let family = ActiveGroup::among(with_address.map(contender)).map_or(Family::Better, |active| active.family);
+        Selection::among(&self.candidates, family, |_| true)
     }
 }
 

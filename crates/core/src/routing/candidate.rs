@@ -5,7 +5,7 @@ use std::num::NonZero;
 use super::order::AddressOrder;
 use super::selection::CandidateState;
 use super::{Band, Selection};
-use crate::ladder::{Family, Standing};
+use crate::ladder::{Family, Standing, withholds_failing_ipv6};
 use crate::load::Shedding;
 use crate::location::{DistanceRank, Proximity};
 use crate::model::{ClusterId, Health};
@@ -174,6 +174,11 @@ impl VisibleCandidate {
     pub fn has_better_family(&self, v4: bool) -> bool {
         let CandidateState { ipv4, ipv6, down, .. } = self.state;
         if v4 { down.ipv4 && ipv6 && !down.ipv6 } else { down.ipv6 && ipv4 && !down.ipv4 }
+    }
+
+    /// Reports whether an answer with only this cluster has no AAAA records, because its IPv6 addresses fail.
+    pub fn withholds_ipv6(&self) -> bool {
+        withholds_failing_ipv6(self.state.standing.rank(Family::Ipv4), self.state.standing.rank(Family::Ipv6))
     }
 
     /// Reports whether the candidate has suspect addresses and no working ones.

@@ -39,7 +39,7 @@ pub(super) fn keep_active_group(candidates: &mut [VisibleCandidate], draw: impl 
 }
 
 #[inline]
-fn contender(candidate: &VisibleCandidate) -> Contender {
+pub(super) fn contender(candidate: &VisibleCandidate) -> Contender {
     Contender { standing: candidate.state.standing, group: candidate.group, has_ipv4: candidate.state.ipv4 }
 }
 

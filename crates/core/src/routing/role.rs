@@ -57,7 +57,7 @@ impl CandidateRoles {
 
     pub fn of(&self, candidate: &VisibleCandidate) -> CandidateRole {
         let ipv4 = self.omission_by_selection(candidate, true);
-        let ipv6 = self.omission_by_selection(candidate, false).or_else(|| self.failure_of_ipv6());
+        let ipv6 = self.omission_by_selection(candidate, false).or_else(|| self.failure_of_ipv6(candidate));
         let better_bands = self.bands & ((1 << candidate.state.band.number()) - 1);
         CandidateRole {
             band: match ipv4.zip(ipv6) {
@@ -80,9 +80,13 @@ impl CandidateRoles {
         }
     }
 
-    /// Returns a reason if no candidate is selected for AAAA answers, because all IPv6 addresses fail.
-    fn failure_of_ipv6(&self) -> Option<Omission> {
-        self.summary.family_omission(false, self.families?).filter(|omission| *omission == Omission::Ipv6Failing)
+    /// Returns a reason if the answers that have the candidate have no AAAA records, because their IPv6 addresses fail.
+    fn failure_of_ipv6(&self, candidate: &VisibleCandidate) -> Option<Omission> {
+        let is_withheld = match self.families {
+            Some(rule) => self.summary.family_omission(false, rule) == Some(Omission::Ipv6Failing),
+            None => candidate.withholds_ipv6(),
+        };
+        is_withheld.then_some(Omission::Ipv6Failing)
     }
 
     /// Returns the reason why the rules for address families omit a selected candidate from A (`v4`) or AAAA answers.

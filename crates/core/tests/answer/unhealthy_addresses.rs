@@ -209,3 +209,24 @@ fn an_answer_with_one_cluster_fails_open() {
         assert_eq!(types, ["A", "CNAME"].map(str::to_owned).into());
     }
 }
+
+#[test]
+fn an_answer_with_one_cluster_follows_the_rules_for_families() {
+    let mut config = config(vec![cluster("c0", "r0"), cluster("c1", "r0"), cluster("c2", "r0")]);
+    config.zones[0].load_balancer_names = BalancerNameMode::Cname;
+    let mut server = TestServer::new(config, ZONE_FILE).synced();
+    let backends = vec![
+        ClusterBackend { hostnames: vec!["lb.cloud.test".into()], ready: false, ..load_balancer(0, "10.0.0.1", &[]) },
+        load_balancer(1, "10.1.0.1", &["104.0.1.0", "2600::1:0"]),
+        load_balancer(2, "10.2.0.1", &["104.0.2.0", "2600::2:0"]),
+    ];
+    let service = FederatedService::new(key("ns", "svc"), backends);
+    let dead = [address(1, 0, true), address(2, 0, false)];
+    let probes = |_: &ClusterBackend, ip| if dead.contains(&ip) { Health::Down.into() } else { Health::Up.into() };
+    let overrides = RuntimeOverrides { probes: &probes, ..RuntimeOverrides::NONE };
+    server.publisher.publish_with(&service.key, Some(&service), &overrides);
+    for _ in 0..20 {
+        assert_eq!(query_addresses(&mut server, View::External, true).set(), [address(2, 0, true)].into());
+        assert_eq!(query_addresses(&mut server, View::External, false).addresses, []);
+    }
+}
