@@ -34,6 +34,7 @@ pub struct TrafficEvent {
     /// Number of the names that are [down](crate::ladder::NameState::Down) afterwards.
     pub down: usize,
     /// Clusters that serve the names afterwards, sorted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub destinations: Vec<Label>,
     /// Maintenance page that the clients of names that are down get.
     pub maintenance_page: Option<Label>,
@@ -93,13 +94,14 @@ impl TrafficEvent {
         if self.destinations.len() > MAX_LISTED_NAMES {
             clusters += &format!(" and {} more", self.destinations.len() - MAX_LISTED_NAMES);
         }
-        match &self.destinations[..] {
-            [] => String::new(),
-            _ if self.is_standby => format!("; clients stay with {clusters}"),
-            [only] if *only == self.cluster && !self.is_recovery => {
-                "; clients stay, because no cluster is better".to_owned()
-            }
-            _ => format!("; clients go to {clusters}"),
+        if self.destinations.is_empty() {
+            String::new()
+        } else if self.is_standby {
+            format!("; clients stay with {clusters}")
+        } else if !self.is_recovery && self.destinations.contains(&self.cluster) {
+            format!("; no cluster is better, so clients go to {clusters}")
+        } else {
+            format!("; clients go to {clusters}")
         }
     }
 

@@ -51,7 +51,7 @@ impl Step {
     }
 }
 
-/// Reason why a cluster is not working, from the mildest to the most severe.
+/// Reason why a cluster is not working, from the mildest to the most severe. [`Facts`] and [`Probes`] explain them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
     Waiting,
@@ -169,68 +169,82 @@ impl Facts {
     pub fn standing(&self) -> Standing {
         // A family without addresses gets the standing of the other one.
         let Some(probes) = self.ipv4.or(self.ipv6) else { return Standing::worst(Cause::NoAddress) };
-        let ipv4 = self.rung(probes);
-        let ipv6 = self.ipv6.filter(|ipv6| *ipv6 != probes).map_or(ipv4, |ipv6| self.rung(ipv6));
+        let ipv4 = self.judge(probes);
+        let ipv6 = self.ipv6.filter(|ipv6| *ipv6 != probes).map_or(ipv4, |ipv6| self.judge(ipv6));
         Standing::new(ipv4, ipv6)
     }
 
-    /// Returns the place of one address family on the ladder.
-    fn rung(&self, probes: Probes) -> Rung {
-        let is_ready = self.is_ready();
-        let is_up = probes.health == Health::Up;
-        let gives_way = self.is_below_minimum || self.is_waiting || self.is_last_resort || probes.is_lost;
-        // A controller can report a fault while the gateway serves on with its old configuration.
-        let is_condition_refuted = self.pods == Pods::Ready && probes.request_succeeds;
+    /// Returns the standing of the address family whose best address has these results.
+    fn judge(&self, probes: Probes) -> FamilyStanding {
+        let Some(cause) = self.cause(probes) else { return FamilyStanding::WORKING };
+        let tier = self.tier(probes);
 
-        let tier = if is_up && is_ready && !gives_way && !self.is_drained && !self.is_held {
-            return Rung::WORKING;
-        } else if is_up && (is_ready || is_condition_refuted) {
-            Tier::Reserve
-        } else if self.pods != Pods::Missing && (is_up || probes.is_port_up) {
-            Tier::Degraded
-        } else {
-            match (is_ready, probes.health) {
-                (true, Health::Up | Health::Suspect) => Tier::Suspect,
-                (true, Health::Down) => Tier::Down,
-                (false, Health::Up) => Tier::UnreadyAndUp,
-                (false, Health::Suspect) => Tier::UnreadyAndSuspect,
-                (false, Health::Down) => Tier::UnreadyAndDown,
-            }
-        };
         // A false condition in all clusters must not hide that one of them has another fault.
-        let has_second_fault =
-            self.has_false_condition && (self.is_below_minimum || self.pods != Pods::Ready || !is_up);
-        let comes_last = tier <= Tier::Degraded && (has_second_fault || self.is_last_resort);
+        let has_other_fault = Facts { has_false_condition: false, is_drained: false, ..*self }.cause(probes).is_some();
+        let comes_last = self.is_last_resort || (self.has_false_condition && has_other_fault);
+        let rank = Rank::new(tier, self.is_drained, comes_last && tier <= Tier::Degraded);
 
-        let is_in_service = is_ready && !self.is_drained;
-        let is_available = is_in_service && !gives_way && probes.health != Health::Down;
         // Held and suspect addresses may well work, so clients that try all addresses get them last.
-        let follows = is_available || (is_in_service && probes.health == Health::Suspect);
-        Rung {
-            rank: Rank::new(tier, self.is_drained, comes_last),
-            cause: Some(self.cause(probes)),
-            is_available,
-            listed_behind: if follows { Rank::LAST_THAT_SERVES } else { Rank::BEFORE_ALL },
+        let is_wanted = self.is_ready() && !self.is_drained;
+        let gives_way = self.is_below_minimum || self.is_waiting || self.is_last_resort || probes.is_lost;
+        let is_available = is_wanted && !gives_way && probes.health != Health::Down;
+        let is_spare = is_available || (is_wanted && probes.health == Health::Suspect);
+        let spare_up_to = if is_spare { Rank::LAST_THAT_SERVES } else { Rank::BEFORE_ALL };
+        FamilyStanding { rank, cause: Some(cause), is_available, spare_up_to }
+    }
+
+    /// Returns the most severe reason why a family is not working, or `None` if it is.
+    fn cause(&self, probes: Probes) -> Option<Cause> {
+        match self {
+            Facts { pods: Pods::Partial | Pods::Missing, .. } => Some(Cause::MissingPods),
+            _ if probes.health != Health::Up => Some(Cause::FailedProbe),
+            Facts { has_false_condition: true, .. } => Some(Cause::FalseCondition),
+            Facts { is_drained: true, .. } => Some(Cause::Drained),
+            Facts { is_held: true, .. } => Some(Cause::Held),
+            Facts { is_last_resort: true, .. } => Some(Cause::LastResort),
+            _ if probes.is_lost => Some(Cause::Lost),
+            Facts { is_below_minimum: true, .. } => Some(Cause::BelowMinimum),
+            Facts { is_waiting: true, .. } => Some(Cause::Waiting),
+            _ => None,
         }
     }
 
-    /// Returns the most severe reason why a family is not working.
-    fn cause(&self, probes: Probes) -> Cause {
-        match self {
-            Facts { pods: Pods::Partial | Pods::Missing, .. } => Cause::MissingPods,
-            _ if probes.health != Health::Up => Cause::FailedProbe,
-            Facts { has_false_condition: true, .. } => Cause::FalseCondition,
-            Facts { is_drained: true, .. } => Cause::Drained,
-            Facts { is_held: true, .. } => Cause::Held,
-            Facts { is_last_resort: true, .. } => Cause::LastResort,
-            _ if probes.is_lost => Cause::Lost,
-            Facts { is_below_minimum: true, .. } => Cause::BelowMinimum,
-            _ => Cause::Waiting,
+    /// Returns how far down the ladder a family is that is not working.
+    fn tier(&self, probes: Probes) -> Tier {
+        let is_up = probes.health == Health::Up;
+        // A controller can report a fault while the gateway serves on with its old configuration.
+        let is_condition_refuted = self.pods == Pods::Ready && probes.request_succeeds;
+        if is_up && (self.is_ready() || is_condition_refuted) {
+            return Tier::Reserve;
+        }
+        if self.pods != Pods::Missing && (is_up || probes.is_port_up) {
+            return Tier::Degraded;
+        }
+        match (self.is_ready(), probes.health) {
+            (true, Health::Up | Health::Suspect) => Tier::Suspect,
+            (true, Health::Down) => Tier::Down,
+            (false, Health::Up) => Tier::UnreadyAndUp,
+            (false, Health::Suspect) => Tier::UnreadyAndSuspect,
+            (false, Health::Down) => Tier::UnreadyAndDown,
         }
     }
 }
 
-/// Address family for which a [`Standing`] is asked.
+/// [Steps](Step) after the first, with the last one divided. Ready clusters come before unready ones, because a load balancer
+/// that works again stays down for a hold time. Probes still order the unready ones, because Services without EndpointSlices
+/// are unready everywhere.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Tier {
+    Reserve = 1,
+    Degraded,
+    Suspect,
+    Down,
+    UnreadyAndUp,
+    UnreadyAndSuspect,
+    UnreadyAndDown,
+}
+
+/// Address family for which a [`Standing`] is asked. A cluster with only one family has that one's standing for all three.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Family {
     Ipv4,
@@ -248,45 +262,45 @@ impl Family {
 
 /// Place of one cluster on the ladder of one name, for each [`Family`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Standing([Rung; 3]);
+pub struct Standing([FamilyStanding; 3]);
 
-/// Place of one address family.
+/// Place of one address family on the ladder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Rung {
+struct FamilyStanding {
     rank: Rank,
     cause: Option<Cause>,
     is_available: bool,
-    /// Worst rank behind whose addresses an answer still lists those of this family.
-    listed_behind: Rank,
+    /// Limit for listing this family as a spare, at the end of answers whose best addresses have this rank or a better one.
+    spare_up_to: Rank,
 }
 
-impl Rung {
-    const WORKING: Rung =
-        Rung { rank: Rank::WORKING, cause: None, is_available: true, listed_behind: Rank::LAST_THAT_SERVES };
+impl FamilyStanding {
+    const WORKING: FamilyStanding =
+        FamilyStanding { rank: Rank::WORKING, cause: None, is_available: true, spare_up_to: Rank::LAST_THAT_SERVES };
 
-    /// Returns a rung whose addresses are only in answers if no others are better.
-    fn unavailable(rank: Rank, cause: Option<Cause>) -> Rung {
-        Rung { rank, cause, is_available: false, listed_behind: Rank::BEFORE_ALL }
+    /// Returns a standing whose addresses are only in answers if no others are better.
+    fn unavailable(rank: Rank, cause: Option<Cause>) -> FamilyStanding {
+        FamilyStanding { rank, cause, is_available: false, spare_up_to: Rank::BEFORE_ALL }
     }
 }
 
 impl Standing {
     /// Standing of a cluster that has an address and no fault.
-    pub const WORKING: Standing = Standing([Rung::WORKING; 3]);
+    pub const WORKING: Standing = Standing([FamilyStanding::WORKING; 3]);
 
-    fn new(ipv4: Rung, ipv6: Rung) -> Standing {
+    fn new(ipv4: FamilyStanding, ipv6: FamilyStanding) -> Standing {
         let better = if ipv6.rank < ipv4.rank { ipv6 } else { ipv4 };
-        Standing([ipv4, ipv6, Rung { listed_behind: ipv4.listed_behind.max(ipv6.listed_behind), ..better }])
+        Standing([ipv4, ipv6, FamilyStanding { spare_up_to: ipv4.spare_up_to.max(ipv6.spare_up_to), ..better }])
     }
 
     fn worst(cause: Cause) -> Standing {
-        Standing([Rung::unavailable(Rank::NONE, Some(cause)); 3])
+        Standing([FamilyStanding::unavailable(Rank::WORST, Some(cause)); 3])
     }
 
     /// Returns the standing of a cluster of which only the steps for IPv4 and IPv6 are known, as from an object that
-    /// `signpost publish` has stored. `precedence`, from 0 to 3, orders the clusters of a step.
+    /// `signpost publish` has stored. `precedence`, from 0 to 2, orders the clusters of a step.
     pub fn of_steps(steps: [Step; 2], precedence: u8) -> Standing {
-        let [ipv4, ipv6] = steps.map(|step| Rung::unavailable(Rank(4 * step as u8 + precedence.min(3)), None));
+        let [ipv4, ipv6] = steps.map(|step| FamilyStanding::unavailable(Rank::of_step(step, precedence), None));
         Standing::new(ipv4, ipv6)
     }
 
@@ -315,34 +329,20 @@ impl Standing {
     /// Reports whether an answer whose best addresses have the rank `best` includes those of this cluster.
     #[inline(always)]
     pub fn is_listed(&self, family: Family, best: Rank) -> bool {
-        let rung = &self.0[family as usize];
-        rung.rank <= best || best <= rung.listed_behind
+        let standing = &self.0[family as usize];
+        standing.rank <= best || best <= standing.spare_up_to
     }
 
     /// Makes answers include the cluster behind any other one.
     pub fn list_always(&mut self) {
-        for rung in &mut self.0 {
-            rung.listed_behind = Rank::NONE;
+        for family in &mut self.0 {
+            family.spare_up_to = Rank::WORST;
         }
     }
 }
 
-/// Steps below [`Step::Working`], with the last one divided. Ready clusters come before unready ones, because a load
-/// balancer that works again stays down for a hold time. Probes still order the unready ones, because Services without
-/// EndpointSlices are unready everywhere.
-#[derive(Clone, Copy, PartialEq, PartialOrd)]
-enum Tier {
-    Reserve = 1,
-    Degraded,
-    Suspect,
-    Down,
-    UnreadyAndUp,
-    UnreadyAndSuspect,
-    UnreadyAndDown,
-}
-
 /// Exact place on the ladder; lower is better. Within a step, drained clusters come last. Before them come maintenance pages,
-/// and clusters that have a false condition and a second fault.
+/// and clusters that have a false condition and a second fault. So each [`Tier`] has four numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rank(u8);
 
@@ -352,10 +352,14 @@ impl Rank {
     pub const WORKING: Rank = Rank(1);
     const LAST_THAT_SERVES: Rank = Rank::new(Tier::Reserve, true, true);
     /// Rank of a cluster without an address. No rank is worse.
-    const NONE: Rank = Rank::new(Tier::UnreadyAndDown, true, true);
+    const WORST: Rank = Rank::new(Tier::UnreadyAndDown, true, true);
 
     const fn new(tier: Tier, is_drained: bool, comes_last: bool) -> Rank {
         Rank(4 * tier as u8 + 2 * is_drained as u8 + comes_last as u8)
+    }
+
+    fn of_step(step: Step, precedence: u8) -> Rank {
+        Rank(4 * step as u8 + Rank::WORKING.0 + precedence.min(2))
     }
 
     #[inline]
@@ -388,7 +392,7 @@ impl Ranks {
     /// Returns the best rank of the set, or the worst possible one if the set is empty.
     #[inline]
     pub fn best(self) -> Rank {
-        Rank((self.0 | 1 << Rank::NONE.0).trailing_zeros() as u8)
+        Rank((self.0 | 1 << Rank::WORST.0).trailing_zeros() as u8)
     }
 }
 
@@ -415,8 +419,8 @@ impl ActiveGroup {
     /// not the reverse. Only if no IPv4 address can serve does each cluster compete with its better family.
     #[inline]
     pub fn among(contenders: impl Iterator<Item = Contender> + Clone) -> Option<ActiveGroup> {
-        let has_ipv4 = contenders.clone().any(|cluster| cluster.has_ipv4 && cluster.standing.step().can_serve());
-        let family = if has_ipv4 { Family::Ipv4 } else { Family::Better };
+        let can_ipv4_serve = contenders.clone().any(|cluster| cluster.has_ipv4 && cluster.standing.step().can_serve());
+        let family = if can_ipv4_serve { Family::Ipv4 } else { Family::Better };
         let (rank, group) = contenders.map(|cluster| (cluster.standing.rank(family), cluster.group)).min()?;
         Some(ActiveGroup { group, rank, family })
     }

@@ -389,7 +389,8 @@ fn band_reason(candidate: &CandidateExplanation, band: u8, distance: &str, texts
 
     let step = view.standing.rank(Family::Better).step();
     if !candidate.ready {
-        let effect = if step.can_serve() { "but its probe succeeds" } else { "failing open" };
+        let is_refuted = step.can_serve() && view.standing.cause(Family::Better) == Some(Cause::FalseCondition);
+        let effect = if is_refuted { "but its probe succeeds" } else { "failing open" };
         reasons.push(format!("{}, {effect}", texts.unready));
     }
     if step == Step::Reserve

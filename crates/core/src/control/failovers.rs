@@ -185,21 +185,22 @@ impl Control {
     /// Reports the clusters that serve fewer or more names than `before` a change of the configuration.
     pub(super) fn record_reconfiguration(&mut self, before: &BTreeMap<Label, usize>) {
         let after = self.served_names();
-        let gaining = after.iter().filter(|(cluster, new)| **new > before.get(*cluster).copied().unwrap_or(0));
-        let destinations = Vec::from_iter(gaining.map(|(cluster, _)| cluster.clone()));
-        // A cluster that serves the same names as before can take over the clients too.
-        let serving = Vec::from_iter(after.iter().filter(|(_, names)| **names > 0).map(|(cluster, _)| cluster));
+        // The clients go to clusters that serve more names, or else to those that have served the same names all along.
+        let mut destinations =
+            Vec::from_iter(after.keys().filter(|cluster| after.get(*cluster) > before.get(*cluster)));
+        destinations.retain(|cluster| after[*cluster] > 0);
+        if destinations.is_empty() {
+            destinations.extend(
+                after.keys().filter(|cluster| after[*cluster] > 0 && after.get(*cluster) == before.get(*cluster)),
+            );
+        }
         for cluster in BTreeSet::from_iter(before.keys().chain(after.keys())) {
             let old = before.get(cluster).copied().unwrap_or(0);
             let new = after.get(cluster).copied().unwrap_or(0);
             if old != new {
                 let mut event = TrafficEvent::new(self.clock(), cluster.clone(), new > old, "new configuration");
                 event.names = old.abs_diff(new);
-                event.destinations = if destinations.is_empty() {
-                    serving.iter().copied().filter(|other| *other != cluster).cloned().collect()
-                } else {
-                    destinations.clone()
-                };
+                event.destinations = destinations.iter().copied().cloned().collect();
                 info!("{event}");
                 self.actions.push(Action::Record(event));
             }

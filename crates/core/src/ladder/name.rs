@@ -42,7 +42,7 @@ pub struct Member {
 /// Standings of all clusters of one name, in all its orders.
 #[derive(Debug, Clone, Default)]
 pub struct NameStandings {
-    /// Members, sorted by their order.
+    /// Members, sorted by order and cluster.
     ranked: Vec<RankedMember>,
     order_count: usize,
 }
@@ -60,11 +60,12 @@ impl RankedMember {
         self.member.facts.is_last_resort
     }
 
-    /// Reports whether the application can take requests in this cluster.
+    /// Reports whether the application could take requests in this cluster, whether it gets some or not.
     fn can_serve(&self) -> bool {
         self.standing.step().can_serve() && !self.is_page()
     }
 
+    /// Reports whether the application takes requests in this cluster now.
     fn serves(&self) -> bool {
         self.gets_traffic && !self.is_page()
     }
@@ -76,7 +77,7 @@ impl RankedMember {
 }
 
 impl NameStandings {
-    /// Replaces the content. `members` must be sorted by their order. `order_count` includes the orders without members.
+    /// Replaces the content. `members` must be sorted by order and cluster. `order_count` includes the orders without members.
     pub fn set(&mut self, members: impl Iterator<Item = Member>, order_count: usize) {
         self.order_count = order_count;
         self.ranked.clear();
@@ -98,9 +99,11 @@ impl NameStandings {
 
     /// Returns the worst state among the orders, or `None` if no order lists a cluster that has the name.
     pub fn state(&self) -> Option<NameState> {
-        // A name that no cluster has any more still exists if it has a maintenance page.
-        let only_page = if self.ranked.is_empty() { None } else { Some(NameState::Down) };
-        self.orders().map(state_of_order).min().or(only_page)
+        match self.orders().map(state_of_order).min() {
+            // No cluster has the name any more, so all its clients get the maintenance page.
+            None if self.ranked.iter().any(RankedMember::is_page) => Some(NameState::Down),
+            state => state,
+        }
     }
 
     /// Reports whether the name exists, but one of its orders lists no cluster that has it.
@@ -135,6 +138,11 @@ impl NameStandings {
         self.of(cluster).filter(|ranked| ranked.serves()).count()
     }
 
+    /// Reports whether `cluster` serves the clients of one order. Returns `None` if it does not have the name in that order.
+    pub fn serves_order(&self, cluster: ClusterId, order: u8) -> Option<bool> {
+        self.find(order.into(), cluster).map(RankedMember::serves)
+    }
+
     /// Returns the best standing of a cluster among the orders. A share of 0 can drain it in only some of them.
     pub fn standing(&self, cluster: ClusterId) -> Standing {
         let standings = self.of(cluster).map(|ranked| ranked.standing);
@@ -157,7 +165,15 @@ impl NameStandings {
     }
 
     fn of(&self, cluster: ClusterId) -> impl Iterator<Item = &RankedMember> {
-        self.ranked.iter().filter(move |ranked| ranked.member.cluster == cluster && !ranked.is_page())
+        (0..self.order_count).filter_map(move |order| self.find(order, cluster))
+    }
+
+    /// Returns a cluster in one order, unless it is the maintenance page there.
+    fn find(&self, order: usize, cluster: ClusterId) -> Option<&RankedMember> {
+        let key = (order, cluster);
+        let index =
+            self.ranked.binary_search_by_key(&key, |ranked| (ranked.member.order.into(), ranked.member.cluster));
+        Some(&self.ranked[index.ok()?]).filter(|ranked| !ranked.is_page())
     }
 }
 

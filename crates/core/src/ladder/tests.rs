@@ -35,7 +35,7 @@ fn ranks_from_best_to_worst() {
     let rows: &[(Step, &[&str])] = &[
         (Step::Working, &["ok", "ok/down", "none/ok"]),
         (Step::Reserve, &["few", "waiting", "held", "lost", "condition+request"]),
-        (Step::Reserve, &["page", "condition+request+few"]),
+        (Step::Reserve, &["page", "condition+request+few", "condition+request+held", "condition+request+lost"]),
         (Step::Reserve, &["drained", "drained+condition+request"]),
         (Step::Degraded, &["condition", "partial", "partial+request", "down+port", "suspect+port"]),
         (Step::Degraded, &["condition+down+port", "condition+few", "condition+partial+request"]),

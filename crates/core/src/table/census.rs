@@ -67,7 +67,7 @@ pub struct ServingChange {
     pub is_standby: bool,
     /// True if the names are down afterwards.
     pub is_down: bool,
-    /// Clusters that serve the names afterwards, in the orders that list `cluster`. One can appear several times.
+    /// Clusters that serve the names afterwards, in the orders that the change concerns. One can appear several times.
     pub destinations: Vec<ClusterId>,
     /// Maintenance page that replaces the clusters of such an order.
     pub maintenance_page: Option<ClusterId>,
@@ -131,10 +131,11 @@ impl Census {
             return;
         }
         new.rank(clusters, after);
-        troubles.record(entry.hash, after);
         if names == 0 {
-            return;
+            // The members of a new candidate set bring their own places in the log.
+            return troubles.record_as_oldest(entry.hash, after);
         }
+        troubles.record(entry.hash, after);
 
         match counts.get_mut(old) {
             Some(count) if *count > names => *count -= names,
@@ -228,12 +229,8 @@ fn changes_between(
     clusters: &[WholeCluster],
     names: usize,
 ) -> Vec<ServingChange> {
-    let mut changed = Vec::new();
-    for cluster in before.clusters().chain(after.clusters()).map(|member| member.cluster) {
-        if !changed.contains(&cluster) && severity(before, cluster) != severity(after, cluster) {
-            changed.push(cluster);
-        }
-    }
+    let all = before.clusters().chain(after.clusters()).map(|member| member.cluster);
+    let mut changed = sorted_unique(all.filter(|cluster| severity(before, *cluster) != severity(after, *cluster)));
     // A cluster with `addresses` gets its names from the first lists of the others.
     let is_first_list = changed.iter().any(|cluster| !clusters[cluster.index()].is_synced);
     // If no cluster has another standing, only their groups can differ.
@@ -279,11 +276,14 @@ fn severity(name: &NameStandings, cluster: ClusterId) -> (Rank, Option<Cause>) {
 }
 
 impl ServingChange {
-    /// Records where the clients of the orders that list the cluster go `after` the change.
+    /// Records where the cluster's clients go `after` the change.
     fn find_destinations(&mut self, before: &NameStandings, after: &NameStandings) {
         for destination in after.destinations() {
-            let mut members = before.clusters().chain(after.clusters());
-            if !members.any(|member| member.cluster == self.cluster && member.order == destination.order) {
+            // `None`: the order does not list the cluster. A standby serves none of those that do.
+            let serves = before
+                .serves_order(self.cluster, destination.order)
+                .max(after.serves_order(self.cluster, destination.order));
+            if serves != Some(!self.is_standby) {
                 continue;
             }
             if destination.facts.is_last_resort {

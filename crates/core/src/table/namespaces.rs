@@ -35,6 +35,9 @@ impl NameWriter {
             return;
         }
         let old_set = old.and_then(SetId::of);
+        if let Some(set) = old_set {
+            self.census.troubles.leave_set(hash, hash_key(&table.hasher, NameKey { name: &set.name(), ..key }));
+        }
         let old = old.map(|old| resolve(&self.map, old));
         let before = old.map(|old| table.visible_in(old)).unwrap_or_default();
         let old = old.and_then(ServiceEntry::new);

@@ -125,9 +125,24 @@ impl Publisher {
                 next.set_synced(id);
             }
         }
+        for trouble in Trouble::ALL {
+            for key in self.newest_names(trouble, Trouble::MAX_ALERTS).iter().rev() {
+                next.keep_alert(trouble, key);
+            }
+        }
         let old = next.reader.published.swap(next.table.clone());
         *self = next;
         Retired(old)
+    }
+
+    /// Makes a name the newest one with a `trouble`, if it still has that. Its alert then outlasts a new configuration.
+    fn keep_alert(&mut self, trouble: Trouble, key: &FederatedKey) {
+        let mut wire = Vec::new();
+        for zone in self.table.zones_of(key, &self.config) {
+            if self.standings_in_zone(key, zone, &mut wire).is_some_and(|name| trouble.applies_to(&name)) {
+                self.names.census.troubles.renew(trouble, hash_key(&self.table.hasher, zone.key(&wire)));
+            }
+        }
     }
 
     /// Publishes a service in all zones, or removes it if `service` is `None`. Returns sorted notes on what answers omit.
@@ -293,7 +308,9 @@ impl Publisher {
     /// Sets whether a whole cluster is drained, and whether its names have the shortest TTL because of a drain. This is a
     /// single write, whatever the number of services.
     pub fn set_drained(&mut self, cluster: ClusterId, drained: bool, short_ttl: bool) {
-        self.names.census.update_cluster(cluster, |state| state.is_drained = drained);
+        if drained != self.table.cluster_states[cluster.index()].is_drained() {
+            self.names.update_cluster(&self.table, cluster, |state| state.is_drained = drained);
+        }
         self.count_full_path_reason(self.table.cluster_states[cluster.index()].has_short_ttl(), short_ttl);
         let bits = (u16::from(drained) * DRAINED) | (u16::from(short_ttl) * SHORT_TTL);
         self.set_impairments(cluster, DRAINED | SHORT_TTL, bits);
@@ -444,7 +461,7 @@ impl Publisher {
     }
 
     /// Returns up to `limit` names that have a `trouble`, those that got it last first. A Service appears once, although the
-    /// census counts it for each zone. A new table does not know the sequence from before its creation.
+    /// census counts it for each zone.
     pub fn newest_names(&self, trouble: Trouble, limit: usize) -> Vec<FederatedKey> {
         self.names.newest_names(&self.table, trouble, limit)
     }

@@ -7,11 +7,12 @@ use std::collections::{BTreeSet, BinaryHeap, HashMap};
 
 use foldhash::fast::FixedState;
 
+use super::census::WholeCluster;
 use super::namespaces::NameWriter;
 use super::sets::{SetId, resolve};
 use super::{AnswerTable, ServiceEntry, hash_key, map};
 use crate::ladder::{NameStandings, NameState};
-use crate::model::FederatedKey;
+use crate::model::{ClusterId, FederatedKey};
 
 /// State of a name for which it gets an alert of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +23,8 @@ pub enum Trouble {
 
 impl Trouble {
     pub const ALL: [Trouble; 2] = [Trouble::Down, Trouble::OnLastCluster];
+    /// Number of names that get an alert for each trouble.
+    pub const MAX_ALERTS: usize = 100;
 
     pub fn applies_to(self, name: &NameStandings) -> bool {
         match self {
@@ -31,7 +34,8 @@ impl Trouble {
     }
 }
 
-/// Entries of the name map that got into trouble when they were written. Readers check whether that still holds.
+/// Entries of the name map that are in trouble. A member of a candidate set counts with the newer of its own entry in this log
+/// and that of its set.
 #[derive(Debug, Default)]
 pub(super) struct TroubleLog {
     /// For each [`Trouble`], the hash of each entry's key, with the number of the change that began the trouble.
@@ -43,11 +47,35 @@ impl TroubleLog {
     /// Records the new standings of the name or candidate set whose key has this `hash`.
     pub fn record(&mut self, hash: u64, name: &NameStandings) {
         self.changes += 1;
+        self.record_as(self.changes, hash, name);
+    }
+
+    pub fn record_as_oldest(&mut self, hash: u64, name: &NameStandings) {
+        self.record_as(0, hash, name);
+    }
+
+    fn record_as(&mut self, change: u64, hash: u64, name: &NameStandings) {
         for (trouble, entries) in Trouble::ALL.into_iter().zip(&mut self.entries) {
             if trouble.applies_to(name) {
-                entries.entry(hash).or_insert(self.changes);
+                entries.entry(hash).or_insert(change);
             } else {
                 entries.remove(&hash);
+            }
+        }
+    }
+
+    /// Makes a name the newest one with a `trouble`, which it must have.
+    pub fn renew(&mut self, trouble: Trouble, hash: u64) {
+        self.changes += 1;
+        self.entries[trouble as usize].insert(hash, self.changes);
+    }
+
+    /// Lets a `member` keep the troubles of the candidate `set` that it leaves.
+    pub fn leave_set(&mut self, member: u64, set: u64) {
+        for entries in &mut self.entries {
+            if let Some(&change) = entries.get(&set) {
+                let own_change = entries.entry(member).or_default();
+                *own_change = change.max(*own_change);
             }
         }
     }
@@ -113,9 +141,6 @@ impl NameWriter {
             && let Some((_, hash)) = newest.pop()
         {
             let Some(key) = self.map.key_with_hash(hash) else { continue };
-            if !self.map.get(hash, key).is_some_and(|entry| self.meets(entry, |name| trouble.applies_to(name))) {
-                continue;
-            }
             let Some(set) = SetId::of_key(key).and_then(|id| self.sets.by_id.get(&id)) else {
                 found.add(table, key);
                 continue;
@@ -127,9 +152,26 @@ impl NameWriter {
                 found.add(table, member);
             }
         }
-        // The drain of a whole cluster writes no entry, but can leave a name with only its maintenance page.
-        self.search(table, &mut found, |name| trouble.applies_to(name));
         found.names
+    }
+
+    /// Changes the state of a whole cluster. A drain writes no entry, but can leave names with only their maintenance page.
+    pub(super) fn update_cluster(
+        &mut self,
+        table: &AnswerTable,
+        cluster: ClusterId,
+        update: impl FnOnce(&mut WholeCluster),
+    ) {
+        let down = self.census.count(|name| Trouble::Down.applies_to(name));
+        self.census.update_cluster(cluster, update);
+        if down == self.census.count(|name| Trouble::Down.applies_to(name)) {
+            return;
+        }
+        for entry in self.map.entries() {
+            let Some(service) = ServiceEntry::new(resolve(&self.map, entry)) else { continue };
+            let standings = self.census.standings(service);
+            self.census.troubles.record(hash_key(&table.hasher, map::entry_key(entry)), &standings);
+        }
     }
 
     /// Returns up to `limit` names whose clusters meet a condition, in no particular order.
@@ -140,25 +182,16 @@ impl NameWriter {
         condition: impl Fn(&NameStandings) -> bool,
     ) -> Vec<FederatedKey> {
         let mut found = FoundNames::new(limit, self.census.count(&condition));
-        self.search(table, &mut found, condition);
-        found.names
-    }
-
-    /// Reads the entries of the map until `found` is complete.
-    fn search(&self, table: &AnswerTable, found: &mut FoundNames, condition: impl Fn(&NameStandings) -> bool) {
         for entry in self.map.entries() {
             if found.is_complete() {
-                return;
+                break;
             }
             let key = map::entry_key(entry);
-            if SetId::of_key(key).is_none() && self.meets(entry, &condition) {
+            let Some(service) = ServiceEntry::new(resolve(&self.map, entry)) else { continue };
+            if SetId::of_key(key).is_none() && condition(&self.census.standings(service)) {
                 found.add(table, key);
             }
         }
-    }
-
-    /// Reports whether an entry belongs to a name or candidate set whose clusters meet a condition.
-    fn meets(&self, entry: &[u8], condition: impl Fn(&NameStandings) -> bool) -> bool {
-        ServiceEntry::new(resolve(&self.map, entry)).is_some_and(|entry| condition(&self.census.standings(entry)))
+        found.names
     }
 }

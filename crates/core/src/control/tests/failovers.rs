@@ -66,6 +66,24 @@ fn each_cause_is_one_event_for_any_number_of_names() {
 }
 
 #[test]
+fn names_that_change_their_candidate_set_do_not_displace_a_newer_outage() {
+    let all = &mut start(4, true, 0);
+    for service in [1, 2] {
+        (0..2).for_each(|cluster| all.set_pods(cluster, service, false));
+        all.finish();
+    }
+    for number in [0, 2] {
+        let mut route = all.route(number);
+        route.annotations.overrides.priority = Some(1);
+        all.put(0, Object::Route(route));
+    }
+    all.finish();
+    let newest = all.control.publisher.newest_names(Trouble::Down, 2);
+    assert_eq!(crate::model::sorted_unique(newest.into_iter()), [1, 3].map(name));
+    assert_eq!(all.control.publisher.newest_names(Trouble::Down, 9).len(), 4);
+}
+
+#[test]
 fn priorities_standbys_and_deletions_are_recorded() {
     let all = &mut start(2, true, 0);
     let mut route = all.route(0);

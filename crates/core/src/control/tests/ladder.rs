@@ -317,4 +317,13 @@ fn the_names_that_went_down_last_are_listed_first() {
     federation.set_pods_of(5, BERLIN, Some(true));
     federation.set_pods_of(4, BERLIN, None);
     assert_eq!(newest(&federation), [0, 3, 2].map(name));
+    federation.control.reload(federation.control.config().clone());
+    assert_eq!(newest(&federation), [0, 3, 2].map(name));
+
+    // A drain leaves a name with its maintenance page.
+    federation.set_pods_of(6, OREGON, Some(true));
+    federation.drain(OREGON, true);
+    assert_eq!(newest(&federation), [6, 0, 3].map(name));
+    federation.drain(OREGON, false);
+    assert_eq!(newest(&federation), [0, 3, 2].map(name));
 }
