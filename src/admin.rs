@@ -28,7 +28,6 @@ use crate::config::SharedConfig;
 use crate::history::History;
 use crate::metrics::{AdminRefusal, Metrics};
 use crate::report::ReportSources;
-use crate::report::changes::{ChangeLog, ChangesAfter};
 use crate::report::directives::{ClusterDirectives, DirectivesRequest};
 use crate::report::dump::{self, DumpError, DumpRequest};
 use crate::report::explain::{ExplainRequest, explain};
@@ -95,7 +94,7 @@ impl ServerReadiness {
 /// `Retry-After` in seconds for a zone dump that is refused because another dump is running. The running dump ends within
 /// this time, because its connection has a time limit.
 const DUMP_RETRY_TIME: &str = "10";
-const NOT_FOUND: &str = "not found: try /, /metrics, /livez, /readyz, /status, /services, /changes, /history, /reloads, \
+const NOT_FOUND: &str = "not found: try /, /metrics, /livez, /readyz, /status, /services, /history, /reloads, \
     /traffic, /directives?cluster=CLUSTER, /explain?name=NAME or /dump?zone=ZONE\n";
 
 /// Data sources of the request handlers.
@@ -107,7 +106,6 @@ pub struct AdminState {
     pub reports: Arc<ReportSources>,
     pub rate_limit: Arc<LimitReports>,
     pub control_plane: Arc<ControlPlaneClient>,
-    pub changes: Arc<ChangeLog>,
     pub history: Arc<History>,
     pub reloads: Arc<ReloadLog>,
     /// Status of the connection to the API server whose Secrets register clusters.
@@ -137,7 +135,6 @@ fn router(state: AdminState, main: Handle) -> Router {
         .route("/directives", get(show_directives))
         .route("/drain-impact", get(show_drain_impact))
         .route("/services", get(show_services))
-        .route("/changes", get(show_changes))
         .route("/history", get(show_history))
         .route_layer(from_fn_with_state(main, run_on_main))
         // The following routes respond even if the main runtime is busy.
@@ -237,10 +234,6 @@ async fn show_services(State(state): State<AdminState>, filter: Parameters<Servi
     Ok(report(&state, &ServicePage::find(&filter?.0, &state.reports.inspector).await?))
 }
 
-async fn show_changes(State(state): State<AdminState>, since: Parameters<ChangesAfter>) -> Reply {
-    Ok(json(&state.changes.since(since?.0)))
-}
-
 async fn show_history(State(state): State<AdminState>, request: Parameters<HistoryRequest>) -> Reply {
     Ok(report(&state, &HistoryReport::find(request?.0, &state.history, &state.reports.inspector).await?))
 }
@@ -338,7 +331,6 @@ mod tests {
             readiness: Arc::clone(&readiness),
             reports: ReportSources::new(config, reader, inspector, Arc::new(|_, _| None)),
             control_plane: Arc::default(),
-            changes: Arc::default(),
             history: Arc::default(),
             reloads: Arc::new(ReloadLog::new(&crate::config::ConfigOrigin::Options(String::new()))),
             cluster_secrets: Arc::new(SourceStatus::new(Instant::now())),

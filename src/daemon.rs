@@ -245,7 +245,6 @@ impl Daemon {
             metrics,
             readiness: ServerReadiness::new(),
             control_plane: Arc::default(),
-            changes: driver_status.changes.clone(),
             history: driver_status.history.clone(),
             reloads,
             cluster_secrets: registrations.status.clone(),

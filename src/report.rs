@@ -3,7 +3,6 @@
 //! A report reads the state through an [`Inspector`] and never changes it. It decides nothing: the reasons why something
 //! is missing are [notes](signpost_core::model::Note), which it only selects and prints.
 
-pub mod changes;
 mod client;
 pub mod directives;
 pub mod dump;

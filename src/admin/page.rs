@@ -30,7 +30,6 @@ const SCRIPT: &str = concat!(
     include_str!("page/script/service_details.js"),
     include_str!("page/script/explanation.js"),
     include_str!("page/script/explain_form.js"),
-    include_str!("page/script/changes.js"),
     include_str!("page/script/input.js"),
     include_str!("page/script/theme.js"),
     include_str!("page/script/start.js"),

@@ -10,9 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use jiff::Timestamp;
-use signpost_core::control::{
-    Action, Change, ChangeKind, Control, Environment, Event, NewSettings, PendingWork, RestoredCluster,
-};
+use signpost_core::control::{Action, Control, Environment, Event, NewSettings, PendingWork, RestoredCluster};
 use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::index::{Object, ObjectKind, Update};
 use signpost_core::memory;
@@ -381,13 +379,7 @@ impl Driver {
             Action::SaveSnapshot(cluster) => self.status.dirty_clusters.add([cluster]),
             Action::ReportSynced => self.publish_clusters(),
             Action::CountExceededLimit(cluster) => self.source(cluster).count_skipped(Category::Limit),
-            Action::Notify(Change { kind, cluster, service, text }) => {
-                self.status.changes.add(kind, cluster.as_ref().map(|name| name.as_str()), service.as_ref(), text);
-            }
-            Action::Record(event) => {
-                self.status.changes.add(ChangeKind::Health, Some(event.cluster.as_str()), None, event.predicate());
-                self.status.history.record(event);
-            }
+            Action::Record(event) => self.status.history.record(event),
             Action::Publish(changed) => self.status.changed_services.update(|pending| {
                 pending.keys.extend(changed.keys);
                 pending.all |= changed.all;

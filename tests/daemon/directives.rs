@@ -64,16 +64,7 @@ fn check_drain_on_status_page(test_bed: &DirectiveTestBed) {
     let backends = drained["services"][0]["clusters"].as_array().expect("a list of clusters").iter();
     assert_eq!(backends.map(|backend| backend["state"].clone()).collect::<Vec<_>>(), ["healthy", "drained", "healthy"]);
     assert_eq!(drained["services"][0]["clusters"][1]["addresses"], serde_json::json!(["104.16.2.1"]));
-    let changes = show("/changes");
-    let changes_list = changes["changes"].as_array().expect("a list of changes");
-    let last_directive = changes_list.iter().rev().find(|change| change["kind"] == "directive");
-    let last_directive = last_directive.expect("the drain is a change");
-    assert_eq!(
-        (&last_directive["cluster"], &last_directive["service"], &last_directive["text"]),
-        (&"cluster-2".into(), &"n/web".into(), &"is drained".into())
-    );
-    assert_eq!(show(&format!("/changes?after={}", changes["last"]))["changes"], serde_json::json!([]));
-    for bad in ["/services?state=dwon", "/services?limit=0", "/services?limit=x", "/changes?after=x"] {
+    for bad in ["/services?state=dwon", "/services?limit=0", "/services?limit=x"] {
         let response = http_get(test_bed.signpost.ports.admin, bad).expect("the admin server answers");
         assert!(response.starts_with("HTTP/1.1 400 "), "{bad}: {response}");
     }

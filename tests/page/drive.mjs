@@ -140,7 +140,8 @@ async function testWindow(tab, isFirst, isFull) {
     signpost('drain', 'ireland', '--reason', reason);
     await tab.has('a drained cluster', '#cluster-table tbody tr', 'drained');
     log(`${tab.name}: the drain was visible after ${Date.now() - drained} ms, including the command`);
-    await tab.has('the drain among the changes', '#change-list li', 'ireland');
+    await tab.has('the drain in the history', '#event-list li', `: ${reason}`);
+    await tab.until('an announcement of the drain', () => document.querySelector('#announcement').textContent.includes('drained'));
     await tab.has('the drain among the directives', '#directives', reason);
     await tab.has('the drain in the open service', '.detail .directives', reason);
     await tab.has('the drain in the list', '#list .backends', 'drained');
@@ -266,20 +267,6 @@ async function testOnce(tab) {
     check((await background()) !== before, 'the choice of colours is lost after a reload');
     await page.select('#theme', '');
     check((await background()) === before, 'the colours of the system are back');
-    // There is no animation with `prefers-reduced-motion`.
-    const animation = () =>
-        page.evaluate(() => {
-            const item = document.createElement('li');
-            item.className = 'new';
-            document.getElementById('change-list').append(item);
-            const { animationName } = getComputedStyle(item);
-            item.remove();
-            return animationName;
-        });
-    check((await animation()) !== 'none', 'a new change is highlighted');
-    await page.emulateMediaFeatures([{ name: 'prefers-reduced-motion', value: 'reduce' }]);
-    check((await animation()) === 'none', 'a new change is animated despite prefers-reduced-motion');
-    await page.emulateMediaFeatures([{ name: 'prefers-color-scheme', value: tab.window.scheme }]);
     // A hidden page sends no requests. It sends one as soon as it is visible again.
     const setVisibility = state =>
         page.evaluate(state => {
@@ -306,8 +293,8 @@ async function testOnce(tab) {
         throw new Error(`a page sends no request when it is visible again (${error.message})`);
     });
     // Links move the focus to the title of a section.
-    await page.click('nav a[data-section="changes"]');
-    check((await page.evaluate(() => document.activeElement.id)) === 'changes-title', 'a link leads to the changes');
+    await page.click('nav a[data-section="history"]');
+    check((await page.evaluate(() => document.activeElement.id)) === 'history-title', 'a link leads to the history');
     tab.checkErrors('single checks');
 }
 

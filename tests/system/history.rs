@@ -1,4 +1,4 @@
-//! Record of failovers with clusters of manifests: log, recent changes, `signpost history` and the state directory.
+//! Record of failovers with clusters of manifests: log, `signpost history` and the state directory.
 
 use std::fs;
 use std::path::Path;
@@ -70,9 +70,8 @@ fn each_failover_leaves_one_trace_that_survives_a_restart() {
     let signpost = start();
     let expect = |cause: &str| {
         wait_for(cause, START_TIMEOUT, || {
-            let changes = signpost.http_get_in(&namespace, "/changes")?.replace('\n', "").replace('}', "\n");
             let is_trace = |line: &&str| ["cluster-1", "n/web", cause].iter().all(|part| line.contains(part));
-            let places = [signpost.log(), changes, run(&namespace, &signpost, "history")?];
+            let places = [signpost.log(), run(&namespace, &signpost, "history")?];
             places.into_iter().find(|text| text.lines().filter(is_trace).count() != 1).map_or(Ok(()), Err)
         });
     };

@@ -19,11 +19,10 @@
 //! | `load_reports` | ServiceLoad and ClusterLoad objects |
 //! | `compilation`, `backlog` | queues of the services whose table entries are outdated |
 //! | `updater` | writes to the table |
-//! | `changes`, `failovers`, `notes`, `limits`, `metrics` | reports for the status page, the history, the log and Prometheus |
+//! | `failovers`, `notes`, `limits`, `metrics` | reports for the history, the log and Prometheus |
 
 mod backlog;
 mod balancer_names;
-mod changes;
 mod clusters;
 mod compilation;
 mod event;
@@ -50,7 +49,6 @@ pub use self::balancer_names::{
     BalancerNameTracker, FamilyResult, Lookup, LookupError, LookupResult, MAX_RESOLVED_ADDRESSES, MIN_LOOKUP_TTL,
     ResolvedAddresses, ResolvedHostnames,
 };
-pub use self::changes::{Change, ChangeKind};
 pub use self::clusters::TrackedCluster;
 use self::clusters::{TrackedClusters, is_in_snapshots};
 pub use self::compilation::PendingWork;
@@ -74,7 +72,7 @@ use crate::index::{
 use crate::latency::LatencyTracker;
 use crate::load::{LoadSubject, LoadTracker};
 use crate::model::health::{Ballot, ProbedAddress};
-use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason, count_of};
+use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason};
 use crate::pacing::yield_if_due;
 use crate::settings::{ClusterConfig, Config, ExportRule};
 use crate::table::{GeoMap, Publisher};
@@ -150,11 +148,7 @@ impl Control {
         match event {
             Event::ClusterUpdate(cluster, update) => self.apply_update(cluster, update),
             Event::Contact(cluster, last) => {
-                if let Some(change) =
-                    self.clusters.check_responsiveness(cluster, last, now, &self.index, &mut self.publisher)
-                {
-                    self.actions.push(Action::Notify(change));
-                }
+                self.clusters.check_responsiveness(cluster, last, now, &self.index, &mut self.publisher);
             }
             Event::HeldReadiness(cluster, count) => {
                 self.clusters.set_held_by_peer(cluster, count);
@@ -226,7 +220,7 @@ impl Control {
         self.update_health(|health| health.tick(now));
         self.overrides.waits.tick(now);
         self.actions.extend(self.overrides.hostnames.tick(self.now).into_iter().map(Action::Resolve));
-        self.unsynced.check(self.now, &self.index, &mut self.publisher, &mut self.actions);
+        self.unsynced.check(self.now, &self.index, &mut self.publisher);
         self.clusters.request_relists(now, &self.index, self.publisher.config(), &mut self.actions);
     }
 
@@ -240,8 +234,7 @@ impl Control {
     /// Turns the work that the health monitor has left into actions and rebuilds of table entries.
     fn apply_health_effects(&mut self) {
         let Some(health) = &mut self.overrides.health else { return };
-        let HealthEffects { commands, ballot, has_other_ballots, verdicts, services, unsaved_clusters } =
-            health.take_effects();
+        let HealthEffects { commands, ballot, has_other_ballots, services, unsaved_clusters } = health.take_effects();
         let waits = &mut self.overrides.waits;
         if has_other_ballots && waits.is_enabled() {
             waits.set_ballots(health.waits_of_others(), self.now);
@@ -253,7 +246,6 @@ impl Control {
             self.actions.push(Action::WriteBallot(ballot));
         }
         self.save_snapshots(&unsaved_clusters);
-        self.actions.extend(Change::of_verdicts(verdicts).into_iter().map(Action::Notify));
         self.queue_services(services.into_iter().collect(), None);
     }
 
@@ -329,9 +321,6 @@ impl Control {
 
     /// Applies a cluster's update to the object index. Readiness changes and mass deletions affect answers at once.
     fn apply_to_index(&mut self, cluster: ClusterId, update: Update) {
-        if let Some(change) = Change::of_update(&update, cluster, self.cluster_name(cluster), &self.index) {
-            self.actions.push(Action::Notify(change));
-        }
         let changes = self.index.apply(cluster, update, self.now);
         self.check_held_readiness(cluster);
         self.updater().set_surviving_services(cluster, &changes);
@@ -476,7 +465,7 @@ impl Control {
         self.queue_services(services, None);
     }
 
-    fn log_directive_effect(&mut self, subject: &LoadSubject) {
+    fn log_directive_effect(&self, subject: &LoadSubject) {
         let (cluster, service) = match subject {
             LoadSubject::Cluster(cluster) => (*cluster, None),
             LoadSubject::Service(cluster, key) => (*cluster, Some(key)),
@@ -488,12 +477,6 @@ impl Control {
             (false, false, true) => "will soon be drained: answers use the shortest TTL",
             (false, false, false) => "has no active directive",
         };
-        self.actions.push(Action::Notify(Change {
-            kind: ChangeKind::Directive,
-            cluster: Some(self.cluster_name(cluster).clone()),
-            service: service.cloned(),
-            text: effect.to_owned(),
-        }));
         let service = service.map_or_else(|| "all".to_owned(), ToString::to_string);
         info!(cluster = %self.cluster_name(cluster), %service, effect, "directive effect changed");
     }
@@ -540,14 +523,11 @@ impl Control {
 
     /// Updates the flag that ranks a cluster last in answers because most of its services became unready at once.
     fn check_held_readiness(&mut self, cluster: ClusterId) {
-        let Some(change) = self.clusters.check_held_readiness(cluster, &self.index, &mut self.publisher) else {
-            return;
-        };
+        let has_changed = self.clusters.check_held_readiness(cluster, &self.index, &mut self.publisher);
         // With `returnAfter`, this state counts as a failure of each name. Only their compilation records that.
-        if self.overrides.waits.is_enabled() {
+        if has_changed && self.overrides.waits.is_enabled() {
             self.queue_services(self.index.keys(), None);
         }
-        self.actions.push(Action::Notify(change));
     }
 }
 
@@ -625,8 +605,6 @@ impl Control {
     fn finish_sync(&mut self, cluster: ClusterId) {
         self.clusters.publish_sync_state(cluster, &self.index, &mut self.publisher);
         let (services, slices) = self.index.counts(cluster);
-        let text = format!("is synced: {}, {}", count_of(services, "service"), count_of(slices, "EndpointSlice"));
-        self.actions.push(Action::Notify(Change::of_cluster(self.cluster_name(cluster), text)));
         info!(cluster = %self.cluster_name(cluster), services, slices, "synced");
     }
 }
@@ -668,13 +646,6 @@ impl Control {
         self.compile_all();
         self.forget_hostnames();
         self.record_reconfiguration(&served_names);
-        let text = "a new configuration is in use".to_owned();
-        self.actions.push(Action::Notify(Change {
-            kind: ChangeKind::Configuration,
-            cluster: None,
-            service: None,
-            text,
-        }));
     }
 
     /// Compiles all services into a new table. Queries use the old one until the new one is complete.

@@ -1,4 +1,4 @@
-//! State that the driver shares with other tasks: readiness, metrics, recent changes and outdated snapshots.
+//! State that the driver shares with other tasks: readiness, metrics, the history and outdated snapshots.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -17,7 +17,6 @@ use crate::history::History;
 use crate::mailbox::Mailbox;
 use crate::metrics::Histogram;
 use crate::peering::ClusterCopy;
-use crate::report::changes::ChangeLog;
 use crate::source::peer::link_problem;
 use crate::source::status::{ErrorReason, SourceStatus};
 
@@ -29,7 +28,6 @@ const MAX_SCRAPE_WAIT: Duration = Duration::from_secs(1);
 pub struct DriverStatus {
     /// Notifies when a cluster has synced.
     pub synced: Notify,
-    pub changes: Arc<ChangeLog>,
     pub history: Arc<History>,
     pub dirty_clusters: Arc<DirtyClusters>,
     /// Services whose DNSEndpoint objects `signpost publish` has to compare.

@@ -7,9 +7,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tracing::{info, warn};
 
-use super::{Action, Change};
+use super::Action;
 use crate::index::{HeldDeletions, Index, ObjectKind};
-use crate::model::{ClusterId, Moment, count_of};
+use crate::model::{ClusterId, Moment};
 use crate::settings::{ClusterScope, Config};
 use crate::table::Publisher;
 
@@ -132,7 +132,6 @@ impl TrackedClusters {
     }
 
     /// Marks a cluster as unresponsive if its API server has sent nothing for 60 s, and clears the mark otherwise.
-    /// Returns an entry for the recent changes if the mark changes.
     pub fn check_responsiveness(
         &mut self,
         cluster: ClusterId,
@@ -140,26 +139,23 @@ impl TrackedClusters {
         now: Moment,
         index: &Index,
         publisher: &mut Publisher,
-    ) -> Option<Change> {
+    ) {
         // An unsynced cluster has no state to distrust.
         let is_unresponsive = now >= last_contact.unwrap_or_default() + UNRESPONSIVE_AFTER
             && index.is_synced(cluster)
             && publisher.config().cluster(cluster).is_watched();
         let state = &mut self.0[cluster.index()];
         if state.is_unresponsive == is_unresponsive {
-            return None;
+            return;
         }
         state.is_unresponsive = is_unresponsive;
         publisher.set_unresponsive(cluster, is_unresponsive);
         let name = &publisher.config().cluster(cluster).name;
-        let text = if is_unresponsive {
+        if is_unresponsive {
             warn!(cluster = %name, "API server unresponsive for 60 s, preferring equally near clusters");
-            "is unresponsive: equally near clusters are preferred"
         } else {
             info!(cluster = %name, "API server responsive again");
-            "is responsive again"
-        };
-        Some(Change::of_cluster(name, text))
+        }
     }
 
     /// Records the number of services that the cluster's peer keeps ready, because most of them became unready at once.
@@ -174,38 +170,31 @@ impl TrackedClusters {
     }
 
     /// Updates the flag that ranks a cluster last in answers because most of its services became unready at once.
-    /// Returns an entry for the recent changes if the flag changes.
-    pub fn check_held_readiness(
-        &mut self,
-        cluster: ClusterId,
-        index: &Index,
-        publisher: &mut Publisher,
-    ) -> Option<Change> {
+    /// Reports whether the flag has changed.
+    pub fn check_held_readiness(&mut self, cluster: ClusterId, index: &Index, publisher: &mut Publisher) -> bool {
         let held = self.held_readiness(cluster, index);
         let is_unready = held > 0;
         let state = &mut self.0[cluster.index()];
         if state.is_mass_unready == is_unready {
-            return None;
+            return false;
         }
         state.is_mass_unready = is_unready;
         publisher.set_mass_unready(cluster, is_unready);
         let name = &publisher.config().cluster(cluster).name;
-        let text = if is_unready {
+        if is_unready {
             warn!(
                 cluster = %name,
                 services = held,
                 "most services became unready within 60 s, keeping this cluster's addresses in the answers but \
                  listing them last"
             );
-            "reports most services as unready at once: its addresses stay in the answers, but are listed last"
         } else {
             info!(
                 cluster = %name,
                 "cluster is no longer listed last, and its unready services are omitted from answers again"
             );
-            "is no longer listed last, and its unready services are omitted from answers again"
-        };
-        Some(Change::of_cluster(name, text))
+        }
+        true
     }
 
     /// Returns when a cluster has to list its objects again, to confirm a postponed mass deletion.
@@ -226,15 +215,8 @@ impl TrackedClusters {
             // A mass deletion without an entry is new, and is reported once.
             if let Entry::Vacant(new) = self.0[held.cluster.index()].last_relists.entry(held.kind) {
                 new.insert(now);
-                let text = format!(
-                    "deleted most objects at once: {} stay in use until a new list from the API server confirms \
-                     the deletion",
-                    count_of(held.count, held.kind.name())
-                );
-                let name = &config.cluster(held.cluster).name;
-                actions.push(Action::Notify(Change::of_cluster(name, text)));
                 warn!(
-                    cluster = %name,
+                    cluster = %config.cluster(held.cluster).name,
                     kind = held.kind.label(),
                     held = held.count,
                     "more than half of the objects deleted within 60 s, still using them until a new list from \

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use super::{Change, Lookup, LookupResult, ResolvedHostnames};
+use super::{Lookup, LookupResult, ResolvedHostnames};
 use crate::dns::zonefile::ZoneData;
 use crate::health::{ProbeUpdate, ProberCommand, SavedHealth, SavedWait};
 use crate::history::TrafficEvent;
@@ -63,8 +63,6 @@ pub enum Action {
     ReportSynced,
     /// Count in the metrics that an update of this cluster exceeded a size limit, such as the number of objects.
     CountExceededLimit(ClusterId),
-    /// Show a change on the status page.
-    Notify(Change),
     /// Add a failover or recovery to the history. It is already logged.
     Record(TrafficEvent),
     /// Update the DNSEndpoint objects of these services. Only `signpost publish` gets this action.

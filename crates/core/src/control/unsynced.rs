@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tracing::warn;
 
-use super::{Action, Change, ChangeKind};
 use crate::index::Index;
 use crate::model::{Label, Moment};
 use crate::settings::Config;
@@ -79,8 +78,8 @@ impl UnsyncedSources {
         }
     }
 
-    /// Stops waiting for clusters that missed the deadline for their first sync. Adds a notification for each to `actions`.
-    pub fn check(&mut self, now: Moment, index: &Index, publisher: &mut Publisher, actions: &mut Vec<Action>) {
+    /// Stops waiting for clusters that missed the deadline for their first sync.
+    pub fn check(&mut self, now: Moment, index: &Index, publisher: &mut Publisher) {
         if self.next_deadline().is_none_or(|deadline| now < deadline) {
             return;
         }
@@ -97,13 +96,6 @@ impl UnsyncedSources {
                 cluster = name.map_or("clusterSecrets", Label::as_str),
                 "cluster still not synced, names not found in other clusters now get NXDOMAIN instead of SERVFAIL"
             );
-            let text = match name {
-                Some(_) => "has not synced: names not found in other clusters get NXDOMAIN",
-                None => "the Secrets that register clusters were not read: names not found elsewhere get NXDOMAIN",
-            };
-            let change =
-                Change { kind: ChangeKind::Cluster, cluster: name.cloned(), service: None, text: text.to_owned() };
-            actions.push(Action::Notify(change));
         }
     }
 

@@ -190,8 +190,6 @@ pub struct HealthEffects {
     pub ballot: Option<Ballot>,
     /// True if a ballot has arrived or expired.
     pub has_other_ballots: bool,
-    /// Addresses with a new verdict.
-    pub verdicts: Vec<(ProbedAddress, Health)>,
     /// Services that need new answers.
     pub services: BTreeSet<FederatedKey>,
     /// Clusters whose [`SavedHealth`] has changed.
@@ -697,7 +695,6 @@ impl HealthMonitor {
             self.failing += usize::from(verdict.health != Health::Up);
             self.failing -= usize::from(old_health != Health::Up);
             self.transitions[verdict.health as usize] += 1;
-            effects.verdicts.push((address.clone(), verdict.health));
         }
         let changes_doubt =
             state.works() != had_worked && address.service.as_ref().is_some_and(|name| self.doubted.contains(name));

@@ -88,10 +88,6 @@ $('more-events').addEventListener('click', () => {
     eventsShown += 50;
     showEvents();
 });
-$('more-changes').addEventListener('click', () => {
-    changesShown += 50;
-    showChanges();
-});
 for (const link of document.querySelectorAll('[data-section]')) {
     link.addEventListener('click', event => {
         event.preventDefault();

@@ -1,7 +1,7 @@
 // Requests to the server, their repetition, and the indicator for the connection.
 
 /** Shortest time between a response and the next request, in milliseconds. */
-const REFRESH_INTERVALS = { status: 2000, changes: 2000, traffic: 5000, services: 10000, explanation: 10000 };
+const REFRESH_INTERVALS = { status: 2000, traffic: 5000, services: 10000, explanation: 10000 };
 /** Pause after a response, as a multiple of the response time. The page uses at most a twentieth of the server's time. */
 const REST_FACTOR = 20;
 /** Longest such pause in milliseconds, so that one slow response does not make the page outdated. */

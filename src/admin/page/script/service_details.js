@@ -95,19 +95,3 @@ const explanationPoller = new Poller(REFRESH_INTERVALS.explanation, async signal
     const nodes = typeof result === 'string' ? [el('p.error', {}, `Error: ${result}`)] : explanationNodes(result, summary);
     patchChildren(details.body, nodes);
 });
-
-/** Opens a service and moves the focus to it. */
-function openService(key) {
-    if (urlState.service !== key) {
-        updateUrl({ service: key, serviceView: '', serviceType: '' }, true);
-        showOpenService();
-    }
-    if (rowOf(key)) focusService(key);
-    else servicesPoller.run().then(() => focusService(key));
-}
-
-function focusService(key) {
-    const button = rowOf(key)?.querySelector('button');
-    button?.scrollIntoView({ block: 'center' });
-    button?.focus({ preventScroll: true });
-}

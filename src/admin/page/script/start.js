@@ -4,7 +4,7 @@ for (const [state, [name, meaning]] of Object.entries(STATES)) $('legend').appen
 fillInputs();
 new ResizeObserver(drawMap).observe($('map'));
 
-const pollers = [statusPoller, changesPoller, trafficPoller, servicesPoller, explanationPoller, formPoller];
+const pollers = [statusPoller, trafficPoller, servicesPoller, explanationPoller, formPoller];
 
 /** Runs the pollers that are due. */
 function tick() {
@@ -27,5 +27,4 @@ statusPoller.run().then(() => {
     if (urlState.name) explainFromForm(false);
 });
 servicesPoller.run();
-changesPoller.run();
 trafficPoller.run();

@@ -13,8 +13,10 @@ let events = [];
 let eventsShown = INITIAL_EVENTS;
 
 const trafficPoller = new Poller(REFRESH_INTERVALS.traffic, async signal => {
+    const lastEvent = events.at(-1);
     // The events come first, so that none is later than the end of the time axis.
     ({ events } = await request('/history', { since: `${HISTORY_HOURS}h` }, signal));
+    if (traffic) announceNewEvent(lastEvent);
     traffic = await request('/traffic', {}, signal);
     showEvents();
     drawTraffic();
@@ -26,6 +28,12 @@ trafficPoller.rejected = message => {
 const sum = numbers => numbers.reduce((total, n) => total + n, 0);
 const secondOf = event => Math.floor(Date.parse(event.time) / 1000);
 const eventState = event => (event.isRecovery ? 'healthy' : 'down');
+
+/** Tells screen readers of the newest event, unless it is the `known` one. */
+function announceNewEvent(known) {
+    const event = events.at(-1);
+    if (event && event.time !== known?.time) announce(`${event.cluster} ${event.text}`);
+}
 
 function showEvents() {
     $('no-events').textContent = events.length ? '' : `No failover in the last ${HISTORY_HOURS} hours.`;

@@ -100,7 +100,9 @@ fn a_directive_ends_by_the_wall_clock() {
     control.apply_all(1, Update::Apply(Object::Directive(key, drain)));
     assert_eq!(answer(), [A]);
     assert_eq!(control.metric("signpost_directives", &[("action", "drain"), ("phase", "active")]), [None, Some(1.0)]);
-    assert_eq!(times_of(&mut control, 200, |action| matches!(action, Action::Notify(_))), [100]);
+    times_of(&mut control, 99, |_| false);
+    assert_eq!(answer(), [A]);
+    times_of(&mut control, 100, |_| false);
     assert_eq!(answer(), [A, B]);
 }
 
