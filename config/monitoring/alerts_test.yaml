@@ -1,13 +1,9 @@
 # promtool test rules config/monitoring/alerts_test.yaml
 rule_files: [../helm/signpost/monitoring/alerts.yaml]
-evaluation_interval: 1m
+evaluation_interval: 15s
 tests:
   - interval: 1m
     input_series:
-      - series: 'signpost_queries_total{instance="a",job="signpost",rcode="NOERROR",transport="udp",view="external"}'
-        values: '0+6000x30'
-      - series: 'signpost_queries_total{instance="a",job="signpost",rcode="SERVFAIL",transport="udp",view="external"}'
-        values: '0+0x10 0+600x20'
       - series: 'signpost_cluster_contact_age_seconds{instance="a",cluster="berlin"}'
         values: '1x9 60+60x20'
       - series: 'signpost_cluster_contact_age_seconds{instance="a",cluster="tokyo"}'
@@ -34,15 +30,6 @@ tests:
         values: '0x30'
       - series: 'signpost_config_reloads_total{instance="a",result="rejected"}'
         values: '0x9 1x20'
-      - series: 'signpost_snapshot_writes_total{instance="a",result="failed"}'
-        values: '0+1x30'
-      - series: 'signpost_responses_limited_total{instance="a",action="dropped"}'
-        values: '0+60x30'
-      # A single burst, and the mode logOnly.
-      - series: 'signpost_responses_limited_total{instance="b",action="dropped"}'
-        values: '0x9 500x20'
-      - series: 'signpost_responses_limited_total{instance="b",action="sent"}'
-        values: '0+60x30'
       - series: 'up{instance="a",job="signpost"}'
         values: '1x9 0x5 1x20'
     alert_rule_test:
@@ -50,17 +37,17 @@ tests:
       - eval_time: 15m
         alertname: SignpostCredentialExpiring
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a, cluster: berlin, credential: token}
+          - exp_labels: {severity: warning, cluster: berlin, credential: token}
             exp_annotations:
-              summary: The token of a for berlin expires at 1970-01-02 00:00:00 +0000 UTC.
+              summary: The token for berlin expires at 1970-01-02 00:00:00 +0000 UTC.
               runbook: docs/operations.md#signpostcredentialexpiring
       - {eval_time: 9m, alertname: SignpostCertificateExpiring, exp_alerts: []}
       - eval_time: 15m
         alertname: SignpostCertificateExpiring
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a, file: tls.crt}
+          - exp_labels: {severity: warning, file: tls.crt}
             exp_annotations:
-              summary: tls.crt of a expires at 1970-01-02 00:00:00 +0000 UTC.
+              summary: tls.crt expires at 1970-01-02 00:00:00 +0000 UTC.
               runbook: docs/operations.md#signpostcertificateexpiring
       - eval_time: 15m
         alertname: SignpostCertificateRejected
@@ -69,51 +56,43 @@ tests:
             exp_annotations:
               summary: a uses previous certificates, because the current files are invalid.
               runbook: docs/operations.md#signpostcertificaterejected
-      - {eval_time: 9m, alertname: SignpostServerFailures, exp_alerts: []}
-      - eval_time: 25m
-        alertname: SignpostServerFailures
-        exp_alerts:
-          - exp_labels: {severity: critical, instance: a}
-            exp_annotations:
-              summary: More than 1 % of the answers of a are SERVFAIL.
-              runbook: docs/operations.md#signpostserverfailures
       - {eval_time: 12m, alertname: SignpostAddressesSuspect, exp_alerts: []}
       - eval_time: 20m
         alertname: SignpostAddressesSuspect
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a, health: suspect}
+          - exp_labels: {severity: warning}
             exp_annotations:
-              summary: a has addresses that fail their probes but are not removed.
+              summary: 1 of the addresses fail their probes but are not removed.
               runbook: docs/operations.md#signpostaddressessuspect
       - {eval_time: 9m, alertname: SignpostClusterUnresponsive, exp_alerts: []}
       - eval_time: 20m
         alertname: SignpostClusterUnresponsive
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a, cluster: berlin}
+          - exp_labels: {severity: warning, cluster: berlin}
             exp_annotations:
-              summary: "a has had no contact with berlin for 11m 0s. Its answers may be old."
+              summary: "An instance has had no contact with berlin for 11m 0s. Its answers may be old."
               runbook: docs/operations.md#signpostclusterunresponsive
       - eval_time: 10m
         alertname: SignpostClusterMissing
         exp_alerts:
-          - exp_labels: {severity: critical, instance: a, cluster: tokyo}
+          - exp_labels: {severity: critical, cluster: tokyo}
             exp_annotations:
-              summary: "a has never read tokyo. Names that only this cluster has are NXDOMAIN."
+              summary: "1 of the instances have never read tokyo. Names that only this cluster has are NXDOMAIN."
               runbook: docs/operations.md#signpostclustermissing
       - eval_time: 15m
         alertname: SignpostClusterFromSnapshot
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a, cluster: berlin}
+          - exp_labels: {severity: warning, cluster: berlin}
             exp_annotations:
-              summary: "a serves berlin from a snapshot. It has not read the cluster since its start."
+              summary: "1 of the instances serve berlin from a snapshot. They have not read the cluster since their start."
               runbook: docs/operations.md#signpostclusterfromsnapshot
       - {eval_time: 9m, alertname: SignpostClusterSecretRejected, exp_alerts: []}
       - eval_time: 16m
         alertname: SignpostClusterSecretRejected
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a, reason: forbidden}
+          - exp_labels: {severity: warning, reason: forbidden}
             exp_annotations:
-              summary: a rejects Secrets that register clusters, reason forbidden.
+              summary: Signpost rejects Secrets that register clusters, reason forbidden.
               runbook: docs/operations.md#signpostclustersecretrejected
       - {eval_time: 9m, alertname: SignpostReloadRejected, exp_alerts: []}
       - eval_time: 12m
@@ -123,21 +102,6 @@ tests:
             exp_annotations:
               summary: a rejected its new configuration. The log shows the error.
               runbook: docs/operations.md#signpostreloadrejected
-      - eval_time: 20m
-        alertname: SignpostSnapshotsFail
-        exp_alerts:
-          - exp_labels: {severity: warning, instance: a, result: failed}
-            exp_annotations:
-              summary: a cannot write snapshots to disk.
-              runbook: docs/operations.md#signpostsnapshotsfail
-      - {eval_time: 9m, alertname: SignpostResponsesLimited, exp_alerts: []}
-      - eval_time: 13m
-        alertname: SignpostResponsesLimited
-        exp_alerts:
-          - exp_labels: {severity: warning, instance: a}
-            exp_annotations:
-              summary: a drops or shortens responses above the rate limit. The log names a client network.
-              runbook: docs/operations.md#signpostresponseslimited
       - {eval_time: 10m, alertname: SignpostDown, exp_alerts: []}
       - eval_time: 13m
         alertname: SignpostDown
@@ -157,9 +121,9 @@ tests:
       - eval_time: 11m
         alertname: SignpostClaimRejected
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a, reason: claim_conflict}
+          - exp_labels: {severity: warning, reason: claim_conflict}
             exp_annotations:
-              summary: a ignores host names of routes or Ingresses, reason claim_conflict.
+              summary: Signpost ignores host names of routes or Ingresses, reason claim_conflict.
               runbook: docs/operations.md#signpostclaimrejected
   - name: a new writer takes over and holds a name, and later pauses too
     interval: 1m
@@ -191,17 +155,8 @@ tests:
       - {series: 'signpost_dnssec_key{instance="a", zone="z.", tag="1", role="signing"}', values: 1x200}
       - {series: 'signpost_dnssec_key{instance="b", zone="z.", tag="1", role="signing"}', values: 1x200}
       - {series: 'signpost_dnssec_key{instance="a", zone="z.", tag="2", role="published"}', values: _x100 1x100}
-      - {series: 'signpost_dnssec_key_reloads_total{instance="b", result="rejected"}', values: 0x100 0+30x100}
     alert_rule_test:
       - {eval_time: 90m, alertname: SignpostKeysDiffer, exp_alerts: []}
-      - {eval_time: 90m, alertname: SignpostKeysRejected, exp_alerts: []}
-      - eval_time: 110m
-        alertname: SignpostKeysRejected
-        exp_alerts:
-          - exp_labels: {severity: warning, instance: b, result: rejected}
-            exp_annotations:
-              summary: b cannot read its DNSSEC keys, and would not start again.
-              runbook: docs/operations.md#signpostkeysrejected
       - eval_time: 170m
         alertname: SignpostKeysDiffer
         exp_alerts:
@@ -209,32 +164,188 @@ tests:
             exp_annotations:
               summary: The instances have different DNSSEC keys for z.
               runbook: docs/operations.md#signpostkeysdiffer
-  # A short failure, a long one, and the recovery.
-  - interval: 1m
+  - name: an idle preview keeps its alert while b replaces a, and hides no outage
+    interval: 15s
     input_series:
-      - {series: 'signpost_names{instance="a", state="down"}', values: 0 1 1 0x6 2x14 0x5}
-      - {series: 'signpost_names{instance="a", state="failed_over"}', values: 7x30}
-      - {series: 'signpost_names{instance="a", state="serving"}', values: 50x30}
-      - {series: 'signpost_names_on_last_cluster{instance="a"}', values: 3x7 0 0 3x14 0x5}
+      - {series: 'signpost_name_down{instance="a", name="ci/preview"}', values: 1x19 stale}
+      - {series: 'signpost_name_down{instance="b", name="ci/preview"}', values: _x25 1x40}
+      - {series: 'signpost_name_down{instance="b", name="bank/pay"}', values: _x40 1x7 stale}
+      - {series: 'signpost_name_down{instance="b", name="bank/brief"}', values: _x40 1x2 stale}
     alert_rule_test:
-      - {eval_time: 2m, alertname: SignpostNamesDown, exp_alerts: []}
-      - {eval_time: 7m, alertname: SignpostNamesOnLastCluster, exp_alerts: []}
-      - eval_time: 12m
-        alertname: SignpostNamesDown
+      - eval_time: 6m
+        alertname: SignpostNameDown
         exp_alerts:
-          - exp_labels: {severity: critical, instance: a, state: down}
+          - exp_labels: {severity: critical, name: ci/preview}
             exp_annotations:
-              summary: a has no working cluster for 2 of its names.
-              runbook: docs/operations.md#signpostnamesdown
-      - eval_time: 20m
-        alertname: SignpostNamesOnLastCluster
+              summary: ci/preview has no working cluster for some or all of its clients.
+              runbook: docs/operations.md#signpostnamedown
+      - eval_time: 11m
+        alertname: SignpostNameDown
+        exp_alerts:
+          - exp_labels: {severity: critical, name: bank/pay}
+            exp_annotations:
+              summary: bank/pay has no working cluster for some or all of its clients.
+              runbook: docs/operations.md#signpostnamedown
+          - exp_labels: {severity: critical, name: ci/preview}
+            exp_annotations:
+              summary: ci/preview has no working cluster for some or all of its clients.
+              runbook: docs/operations.md#signpostnamedown
+      - eval_time: 15m
+        alertname: SignpostNameDown
+        exp_alerts:
+          - exp_labels: {severity: critical, name: ci/preview}
+            exp_annotations:
+              summary: ci/preview has no working cluster for some or all of its clients.
+              runbook: docs/operations.md#signpostnamedown
+  - name: names on their last cluster, and more names than series
+    interval: 1m
+    input_series:
+      - {series: 'signpost_name_on_last_cluster{instance="a", name="bank/pay"}', values: 1x12}
+      - {series: 'signpost_name_series_omitted{instance="a", state="on_last_cluster"}', values: 3x12}
+      - {series: 'signpost_name_series_omitted{instance="a", state="down"}', values: 0x4 7x7}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: SignpostManyNamesDown, exp_alerts: []}
+      - eval_time: 6m
+        alertname: SignpostManyNamesDown
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: 7 more names are down, and have no alert of their own.
+              runbook: docs/operations.md#signpostmanynamesdown
+      - {eval_time: 9m, alertname: SignpostNameOnLastCluster, exp_alerts: []}
+      - eval_time: 10m
+        alertname: SignpostNameOnLastCluster
+        exp_alerts:
+          - exp_labels: {severity: warning, name: bank/pay}
+            exp_annotations:
+              summary: bank/pay has only one working cluster left.
+              runbook: docs/operations.md#signpostnameonlastcluster
+      - eval_time: 10m
+        alertname: SignpostManyNamesOnLastCluster
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: 3 more names have only one working cluster left, and no alert of their own.
+              runbook: docs/operations.md#signpostmanynamesonlastcluster
+  - name: a cluster must fail for more than half of its names
+    interval: 1m
+    input_series:
+      - {series: 'signpost_cluster_replaceable_names{instance="a", cluster="berlin"}', values: 4x3}
+      - {series: 'signpost_cluster_replaceable_names_failing{instance="a", cluster="berlin"}', values: 0 3x2}
+      - {series: 'signpost_cluster_replaceable_names{instance="a", cluster="dublin"}', values: 4x3}
+      - {series: 'signpost_cluster_replaceable_names_failing{instance="a", cluster="dublin"}', values: 2x3}
+      - {series: 'signpost_cluster_replaceable_names{instance="a", cluster="drained"}', values: 0x3}
+      - {series: 'signpost_cluster_replaceable_names_failing{instance="a", cluster="drained"}', values: 0x3}
+    alert_rule_test:
+      - {eval_time: 1m45s, alertname: SignpostClusterFailing, exp_alerts: []}
+      - eval_time: 2m
+        alertname: SignpostClusterFailing
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: berlin}
+            exp_annotations:
+              summary: berlin fails for 75% of its names that another cluster can serve.
+              runbook: docs/operations.md#signpostclusterfailing
+  - name: failures that last
+    interval: 15s
+    input_series:
+      - {series: 'signpost_queries_total{instance="a", rcode="NOERROR"}', values: 0+1000x60}
+      - {series: 'signpost_queries_total{instance="a", rcode="SERVFAIL"}', values: 0+100x60}
+      - {series: 'signpost_answers_failed_open_total{instance="a"}', values: 0+100x60}
+      - {series: 'signpost_udp_receive_errors_total{instance="a"}', values: 0+100x60}
+      - {series: 'signpost_responses_limited_total{instance="a", action="dropped"}', values: 0+100x60}
+      - {series: 'signpost_dnssec_over_budget_total{instance="a", names="stored"}', values: 0+100x60}
+      - {series: 'signpost_dnssec_key_reloads_total{instance="a", result="rejected"}', values: 0+100x60}
+      - {series: 'signpost_udp_send_errors_total{instance="a"}', values: 0x60}
+      - {series: 'signpost_snapshot_writes_total{instance="a", result="failed"}', values: 0x3 1x3 2x3 3x3 4x3 5x3 6x3 7x3}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: SignpostServerFailures
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: More than 1 % of the answers of a are SERVFAIL.
+              runbook: docs/operations.md#signpostserverfailures
+      - eval_time: 6m
+        alertname: SignpostFailingOpen
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: Answers contain addresses that are down, because no others exist.
+              runbook: docs/operations.md#signpostfailingopen
+      - eval_time: 6m
+        alertname: SignpostQueriesDropped
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: a has only one working cluster left for 3 of its names.
-              runbook: docs/operations.md#signpostnamesonlastcluster
-      - {eval_time: 25m, alertname: SignpostNamesDown, exp_alerts: []}
-      - {eval_time: 25m, alertname: SignpostNamesOnLastCluster, exp_alerts: []}
+              summary: The kernel of a drops queries or answers.
+              runbook: docs/operations.md#signpostqueriesdropped
+      - eval_time: 6m
+        alertname: SignpostKeysRejected
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, result: rejected}
+            exp_annotations:
+              summary: a cannot read its DNSSEC keys, and would not start again.
+              runbook: docs/operations.md#signpostkeysrejected
+      - eval_time: 7m
+        alertname: SignpostSnapshotsFail
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, result: failed}
+            exp_annotations:
+              summary: a cannot write snapshots to disk.
+              runbook: docs/operations.md#signpostsnapshotsfail
+      - eval_time: 11m
+        alertname: SignpostResponsesLimited
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: Signpost drops or shortens responses above the rate limit. The log names a client network.
+              runbook: docs/operations.md#signpostresponseslimited
+      - eval_time: 11m
+        alertname: SignpostSignaturesLimited
+        exp_alerts:
+          - exp_labels: {severity: warning, names: stored}
+            exp_annotations:
+              summary: Signpost cannot sign all answers for stored names.
+              runbook: docs/operations.md#signpostsignatureslimited
+  - name: failures that end 90 s before their alerts would begin
+    interval: 15s
+    input_series:
+      - {series: 'signpost_queries_total{instance="a", rcode="NOERROR"}', values: 0+1000x60}
+      - {series: 'signpost_queries_total{instance="a", rcode="SERVFAIL"}', values: 0+100x14 1400x45}
+      - {series: 'signpost_answers_failed_open_total{instance="a"}', values: 0+100x14 1400x45}
+      - {series: 'signpost_udp_receive_errors_total{instance="a"}', values: 0+100x14 1400x45}
+      - {series: 'signpost_responses_limited_total{instance="a", action="dropped"}', values: 0+100x34 3400x25}
+      # The mode logOnly.
+      - {series: 'signpost_responses_limited_total{instance="a", action="sent"}', values: 0+100x60}
+      - {series: 'signpost_dnssec_over_budget_total{instance="a", names="stored"}', values: 0+100x34 3400x25}
+      - {series: 'signpost_dnssec_key_reloads_total{instance="a", result="rejected"}', values: 0+100x14 1400x45}
+      - {series: 'signpost_udp_send_errors_total{instance="a"}', values: 0x60}
+      - {series: 'signpost_snapshot_writes_total{instance="a", result="failed"}', values: 0x3 1x3 2x3 3x48}
+    alert_rule_test:
+      - {eval_time: 5m15s, alertname: SignpostServerFailures, exp_alerts: []}
+      - {eval_time: 5m15s, alertname: SignpostFailingOpen, exp_alerts: []}
+      - {eval_time: 5m15s, alertname: SignpostQueriesDropped, exp_alerts: []}
+      - {eval_time: 5m15s, alertname: SignpostKeysRejected, exp_alerts: []}
+      - {eval_time: 6m, alertname: SignpostSnapshotsFail, exp_alerts: []}
+      - {eval_time: 10m15s, alertname: SignpostResponsesLimited, exp_alerts: []}
+      - {eval_time: 10m15s, alertname: SignpostSignaturesLimited, exp_alerts: []}
+  - name: new processes count a known invalid object again, and later a new one
+    interval: 15s
+    input_series:
+      - {series: 'signpost_objects_skipped_total{instance="a", cluster="berlin", reason="port"}', values: 0 1x18 2x9}
+      - {series: 'signpost_cluster_synced{instance="a", cluster="berlin"}', values: 0 1x28}
+      - {series: 'signpost_objects_skipped_total{instance="b", cluster="berlin", reason="port"}', values: 0 1x28}
+      - {series: 'signpost_cluster_from_snapshot{instance="b", cluster="berlin"}', values: 1 0x28}
+      - {series: 'signpost_objects_skipped_total{instance="restarted", cluster="berlin", reason="port"}', values: 5x4 1x24}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: SignpostObjectsSkipped, exp_alerts: []}
+      - eval_time: 7m
+        alertname: SignpostObjectsSkipped
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: berlin, reason: port}
+            exp_annotations:
+              summary: Objects in berlin are invalid, reason port. The log names them.
+              runbook: docs/operations.md#signpostobjectsskipped
   - interval: 1m
     input_series:
       # The first gap is the restart of a replica.
@@ -245,15 +356,18 @@ tests:
       - eval_time: 6m
         alertname: SignpostPeerLinkDown
         exp_alerts:
-          - exp_labels: {severity: critical, instance: a, cluster: berlin}
+          - exp_labels: {severity: critical, cluster: berlin}
             exp_annotations:
-              summary: a cannot read the peer berlin. It misses failed pods, votes and drains there.
+              summary: 1 of the instances cannot read the peer berlin. They miss failed pods, votes and drains there.
               runbook: docs/operations.md#signpostpeerlinkdown
-      - {eval_time: 11m, alertname: SignpostPeerLinkDown, exp_alerts: []}
-  - interval: 5m
+      - {eval_time: 12m, alertname: SignpostPeerLinkDown, exp_alerts: []}
+  - interval: 4m
     input_series:
-      - {series: 'signpost_location_downloads_total{instance="a", result="rejected"}', values: 0 1 1 2 2 3 3 4 4 5}
+      - {series: 'signpost_location_downloads_total{instance="a", result="rejected"}', values: 0 1 1 2 2 3 3 4 4 5 5}
       - {series: 'signpost_location_downloads_total{instance="b", result="rejected"}', values: 0 1x8}
+      # The fourth attempt succeeds.
+      - {series: 'signpost_location_downloads_total{instance="c", result="rejected"}', values: 0 1 1 2 2 3x4}
+      - {series: 'signpost_location_downloads_total{instance="c", result="applied"}', values: 0x6 1x2}
     alert_rule_test:
       - eval_time: 40m
         alertname: SignpostDownloadsFail

@@ -20,6 +20,7 @@ groups:
       - alert: SignpostFederatePaused
         expr: max by (job) (signpost_federate_paused) == 1
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: critical}
         annotations:
           summary: "The federation API was restored. Nothing is written to the members until an operator confirms it."
@@ -27,6 +28,7 @@ groups:
       - alert: SignpostFederateClusterUnreachable
         expr: max by (job, cluster) (signpost_federate_cluster_reachable) == 0
         for: 5m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
           summary: "No instance of {{ $labels.job }} reaches the API server of {{ $labels.cluster }}. The cluster gets no changes."
@@ -34,6 +36,7 @@ groups:
       - alert: SignpostFederateProblems
         expr: max by (job, reason) (signpost_federate_problems and on (instance) signpost_federate_leader == 1) > 0
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} federated objects are missing in a cluster or differ there, reason {{ $labels.reason }}."
@@ -41,6 +44,7 @@ groups:
       - alert: SignpostFederateOrphans
         expr: max by (job, cluster) (signpost_federate_orphans) > 0
         for: 1h
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }} keeps {{ $value }} objects that the federation API no longer has."

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 /// Values of metrics at one time. Values with the same name and labels are summed.
 ///
-/// Label values must come from the program, its configuration or the federation API, never from a cluster or a client.
-/// This bounds their number.
+/// Label values must come from the program, its configuration or the federation API, which bounds their number.
+/// Values from a cluster need a named limit, and values from a client are never used.
 #[derive(Debug, Clone, Default)]
 pub struct Scrape(BTreeMap<&'static str, Family>);
 

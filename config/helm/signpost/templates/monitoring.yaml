@@ -38,6 +38,8 @@ spec:
       {{- include "signpost.selector" . | nindent 6 }}
   endpoints:
     - port: metrics
+      # The alerts use rates over one minute.
+      interval: 15s
       # Prometheus would rename the labels of Signpost that it also gives to its targets.
       honorLabels: true
 ---

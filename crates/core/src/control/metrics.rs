@@ -1,4 +1,4 @@
-//! Metrics of clusters, loads, hostnames, directives and health.
+//! Metrics of names, clusters, loads, hostnames, directives and health.
 
 use strum::VariantArray;
 
@@ -8,6 +8,10 @@ use crate::ladder::{NameStandings, NameState};
 use crate::load::SheddingCounts;
 use crate::metrics::Scrape;
 use crate::model::{Category, Moment};
+use crate::table::Trouble;
+
+/// Maximum number of names with a series of their own, for each [`Trouble`].
+const MAX_NAME_SERIES: usize = 100;
 
 /// Adds the current metrics of `control`, the server's central state, to a Prometheus scrape.
 pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
@@ -53,10 +57,49 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
             scrape.gauge("signpost_dnssec_key", "DNSSEC keys in use. A zone has two during a rollover.", labels, 1_u64);
         }
     }
+    // A cluster that is still being listed may have the only working backend of a name.
+    if !control.clusters.iter().any(|(id, cluster)| cluster.is_awaited() && !control.is_absent(id)) {
+        write_troubled_names(control, scrape);
+        write_replaceable_names(control, scrape);
+    }
     write_cluster_metrics(control, scrape);
     control.latency.write_metrics(scrape);
     if let Some(health) = control.health() {
         health.write_metrics(scrape);
+    }
+}
+
+/// Adds a series for each name that is down or on its last cluster. The newest ones have priority, so that idle names
+/// cannot hide an outage.
+fn write_troubled_names(control: &Control, scrape: &mut Scrape) {
+    for trouble in [Trouble::Down, Trouble::OnLastCluster] {
+        let (state, metric, help) = match trouble {
+            Trouble::Down => ("down", "signpost_name_down", "1 for a name without a working cluster."),
+            Trouble::OnLastCluster => {
+                ("on_last_cluster", "signpost_name_on_last_cluster", "1 for a name with only one working cluster left.")
+            }
+        };
+        let names = control.publisher.newest_names(trouble, MAX_NAME_SERIES);
+        for name in &names {
+            scrape.gauge(metric, help, &[("name", &name.to_string())], 1_u64);
+        }
+
+        // The census counts a Service once for each zone, so it can exceed a complete list.
+        let count = control.publisher.census().count(|name| trouble.applies_to(name));
+        let omitted = if names.len() < MAX_NAME_SERIES { 0 } else { count.saturating_sub(names.len()) };
+        let help = "Names that have no series of their own, because too many are in their state.";
+        scrape.gauge("signpost_name_series_omitted", help, &[("state", state)], omitted);
+    }
+}
+
+fn write_replaceable_names(control: &Control, scrape: &mut Scrape) {
+    for (id, cluster) in control.config().clusters_with_ids() {
+        let names = control.publisher.census().replaceable_names(id);
+        let labels = &[("cluster", cluster.name.as_str())];
+        let help = "Names of a cluster that another cluster can serve, without those for which it is drained.";
+        scrape.gauge("signpost_cluster_replaceable_names", help, labels, names.total);
+        let help = "Names that another cluster can serve, and for which this cluster is degraded or worse.";
+        scrape.gauge("signpost_cluster_replaceable_names_failing", help, labels, names.failing);
     }
 }
 

@@ -4,6 +4,7 @@ mod actions;
 mod failovers;
 mod ladder;
 mod latency;
+mod metrics;
 mod sets;
 mod traffic;
 
