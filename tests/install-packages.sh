@@ -35,7 +35,7 @@ apt-get update -qq </dev/null
 apt-get install -qq -y --no-install-recommends "$@" </dev/null
 for package in "$@"; do
     case $package in
-    bind9 | containerd | dnsdist | haproxy | knot | knot-resolver | nsd | pdns-recursor | prometheus | unbound)
+    bind9 | containerd | dnsdist | haproxy | knot | knot-resolver | nsd | pdns-recursor | prometheus* | unbound)
         dpkg --listfiles "$package" | sed -n 's|.*/systemd/system/\([^/@]*\.service\)$|\1|p' |
             xargs --no-run-if-empty systemctl disable --quiet
         ;;

@@ -26,7 +26,9 @@ jobs_of_e2e() {
     job changes normal deployment production::changes::
     job applications isolated clusters federation::applications::
     job failover isolated clusters federation::cases::failover::
-    job system timed system --skip cases:: --skip status_page:: --skip hosts_clients::browser:: --skip xdp::mutations::
+    job alerts timed system alerts::
+    job system timed system --skip alerts:: --skip cases:: --skip status_page:: --skip hosts_clients::browser:: \
+        --skip xdp::mutations::
     job documented normal documented
     job peers normal clusters peers::
     job browser_and_mutations normal system status_page:: hosts_clients::browser:: xdp::mutations::

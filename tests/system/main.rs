@@ -2,6 +2,7 @@
 //!
 //! Tests that measure delays or depend on the clock are also here.
 
+mod alerts;
 #[path = "../case_runner/mod.rs"]
 mod case_runner;
 mod cases;
