@@ -37,7 +37,7 @@ use crate::report::outline::outline;
 use crate::report::rate_limit::LimitReports;
 use crate::report::reloads::ReloadLog;
 use crate::report::services::{ServiceFilter, ServicePage};
-use crate::report::status::ServerStatus;
+use crate::report::status::{ServerStatus, StatusRequest};
 use crate::report::traffic::RecentTraffic;
 use crate::source::status::SourceStatus;
 
@@ -202,8 +202,9 @@ async fn show_explanation(State(state): State<AdminState>, request: Parameters<E
     Ok(json(&explain(&state.reports, request?.0).await?))
 }
 
-async fn show_status(State(state): State<AdminState>) -> Response {
-    let status = state.reports.inspector.inspect(ServerStatus::new);
+async fn show_status(State(state): State<AdminState>, request: Parameters<StatusRequest>) -> Reply {
+    let Query(request) = request?;
+    let status = state.reports.inspector.inspect(move |state| ServerStatus::for_request(state, request));
     let federation = state.control_plane.status(state.config.load().config.control_plane);
     let (status, federation) = futures::future::join(status, federation).await;
     let mut status = ServerStatus { not_ready: state.readiness.reasons(), federation, ..status.unwrap_or_default() };
@@ -217,7 +218,7 @@ async fn show_status(State(state): State<AdminState>) -> Response {
     for expiry in state.cluster_secrets.expiries().iter().filter(|expiry| expiry.is_near) {
         status.problems.push(format!("clusterSecrets: {expiry}"));
     }
-    report(&state, &status)
+    Ok(report(&state, &status))
 }
 
 async fn show_directives(State(state): State<AdminState>, request: Parameters<DirectivesRequest>) -> Reply {

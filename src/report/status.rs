@@ -1,6 +1,7 @@
 //! Status of a running server, as JSON and as a table.
 
 mod control_plane;
+mod names;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,19 +9,27 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use signpost_core::health::{AddressState, HealthMonitor, VoterStatus};
 use signpost_core::index::ObjectKind;
-use signpost_core::ladder::NameState;
 use signpost_core::load::LoadSubject;
 use signpost_core::model::health::ProbedAddress;
 use signpost_core::model::{ClusterId, Health, Label, Reason, count_of};
 use signpost_core::settings::Schema;
 
 pub use self::control_plane::ControlPlaneStatus;
+pub use self::names::{NameExamples, NameSummary};
 use super::directives::DirectiveStatus;
 use super::{Inspector, age, ago, columns, describe_address, describe_view, notes, strings};
 use crate::health::instance_name;
 
 const ROUTE_KINDS: [ObjectKind; 4] =
     [ObjectKind::HttpRoute, ObjectKind::GrpcRoute, ObjectKind::TlsRoute, ObjectKind::Ingress];
+
+/// Parameters of `GET /status`.
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+pub struct StatusRequest {
+    /// True if the [`NameExamples`] may stay empty. The status page asks often, and has its own list of names.
+    #[serde(default)]
+    pub brief: bool,
+}
 
 /// Status of the server and its clusters, verdicts on probed addresses, and directives.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -42,8 +51,8 @@ pub struct ServerStatus {
     pub problems: Vec<String>,
     /// Services, namespaces and host names with records in the table, summed over all zones.
     pub names: u64,
-    /// Number of services and host names in each state.
-    pub name_states: BTreeMap<NameState, usize>,
+    #[serde(flatten)]
+    pub name_summary: NameSummary,
     pub clusters: Vec<ClusterStatus>,
     /// Summary of the health probes. `None`: probes are off.
     pub health: Option<HealthSummary>,
@@ -185,8 +194,6 @@ impl ServerStatus {
             problems.push(problem);
         }
 
-        let census = state.control.publisher().census();
-        let name_states = NameState::ALL.map(|wanted| (wanted, census.count(|name| name.state() == Some(wanted))));
         let directives = state.control.directives().tracked(now);
         ServerStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -198,12 +205,21 @@ impl ServerStatus {
             listeners: listeners.collect(),
             problems,
             names: state.control.publisher().name_count() as u64,
-            name_states: name_states.into(),
+            name_summary: NameSummary::new(state.control.publisher()),
             clusters,
             health: state.control.health().map(HealthSummary::new),
             directives: directives.iter().map(|tracked| DirectiveStatus::new(state, tracked)).collect(),
             federation: None,
         }
+    }
+
+    /// Builds the status like [`new`](Self::new), with examples of names unless the request is brief.
+    pub fn for_request(state: &Inspector<'_>, request: StatusRequest) -> ServerStatus {
+        let mut status = ServerStatus::new(state);
+        if !request.brief {
+            status.name_summary.find_examples(state.control.publisher());
+        }
+        status
     }
 
     /// Reports whether the server answers queries although it has no data from any cluster yet. `/readyz` waits for data
@@ -230,6 +246,7 @@ impl fmt::Display for ServerStatus {
             [] => "ready".to_owned(),
             reasons => format!("not ready: {}", reasons.join(", ")),
         };
+        write!(f, "{}", self.name_summary)?;
         writeln!(f, "signpost {}, up {}, {ready}", self.version, age(self.uptime_seconds as f64))?;
         let zones = self.zones.iter().map(|zone| format!("{} ({})", zone.name, zone.schema));
         let hosts = if self.zones.iter().any(|zone| zone.schema == "hosts") { "hosts, " } else { "" };
@@ -324,7 +341,7 @@ impl ClusterStatus {
         }
         if let Some((count, longest)) = state.control.waits().running(&cluster.name, state.now) {
             let longest = age(longest.as_secs_f64());
-            notes.push(format!("waits up to {longest} more to return for {} (step 2)", count_of(count, "name")));
+            notes.push(format!("in reserve for {}: waits up to {longest} more to return", count_of(count, "name")));
         }
 
         for expiry in state.source(id).expiries().iter() {
@@ -526,13 +543,9 @@ impl FailingGroup<'_> {
                 format!("down, so only names without a better cluster still get {pronoun}")
             }
         };
-        let step = match reason {
-            // Only a service's own probe can fail while the port accepts connections.
-            None | Some(KeptReason::TooFewVotes { .. }) if first.service.is_some() => " (step 3 if its port is up)",
-            None => " (step 5)",
-            Some(KeptReason::TooFewVotes { .. }) => " (step 4)",
-            Some(KeptReason::NeverReached | KeptReason::Reached) => "",
-        };
+        // Only a service's own probe can fail while the port accepts connections.
+        let is_demoted = matches!(reason, None | Some(KeptReason::TooFewVotes { .. }));
+        let step = if is_demoted && first.service.is_some() { " (only degraded if its port is up)" } else { "" };
         let failure = health.state(first).map(failure_suffix).unwrap_or_default();
         format!("{subject} {effect}{step}{failure}")
     }

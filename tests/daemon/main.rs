@@ -26,5 +26,6 @@ mod restart;
 mod signals;
 mod snapshots;
 mod startup;
+mod status;
 mod transports;
 mod views;

@@ -193,7 +193,7 @@ fn a_primary_waits_before_it_returns_also_after_a_restart() {
     test.expect(OREGON);
     test.start_backend(BERLIN);
     test.wait_for_output("explain cart.shop", "omitted: waits 9 min more to return; in reserve");
-    test.assert_output("status", &["berlin: waits up to 9 min more to return for 1 name (step 2)"]);
+    test.assert_output("status", &["berlin: in reserve for 1 name: waits up to 9 min more to return"]);
     let mut test = test.restart();
     assert_eq!(
         wait_for("an answer", DEADLINE, || test.answer().and_then(|all| all.first().copied().ok_or("none".to_owned())))
@@ -206,7 +206,7 @@ fn a_primary_waits_before_it_returns_also_after_a_restart() {
     test.expect(BERLIN);
     test.assert_output("force-up berlin", &["(active)"]);
     test.assert_output("force-up --undo berlin", &["directive deleted"]);
-    assert!(!test.shell(&test.command("status"), "").contains("berlin: waits"));
+    assert!(!test.shell(&test.command("status"), "").contains("berlin: in reserve"));
 }
 
 #[test]

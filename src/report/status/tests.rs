@@ -3,6 +3,7 @@ use std::time::Instant;
 
 use signpost_core::control::{Control, Environment, Event};
 use signpost_core::index::{Object, Update};
+use signpost_core::ladder::NameState;
 use signpost_core::model::{Category, Moment};
 use signpost_core::settings::{ClusterConfig, Config};
 use signpost_core::table::Publisher;
@@ -124,7 +125,15 @@ fn the_table_shows_clusters_and_problems() {
         zones: vec![ZoneStatus { name: "z.".to_owned(), schema: "federation".to_owned() }],
         listeners: vec![ListenerStatus { address: "127.0.0.1:53".to_owned(), view: "external".to_owned() }],
         names: 4,
-        name_states: BTreeMap::new(),
+        name_summary: NameSummary {
+            name_states: [(NameState::Down, 6), (NameState::FailedOver, 1), (NameState::Serving, 9)].into(),
+            names_with_empty_order: 0,
+            name_examples: NameExamples {
+                down: strings(["n/a", "n/b", "n/c", "n/d", "e.z"]),
+                failed_over: strings(["n/f"]),
+                with_empty_order: vec![],
+            },
+        },
         clusters: vec![
             cluster("a", SyncState::Synced, None),
             cluster("bb", SyncState::FromSnapshot, Some("2026-01-01T00:00:00Z")),
@@ -142,6 +151,8 @@ fn the_table_shows_clusters_and_problems() {
         problems: vec!["a load balancer's host name cannot be resolved".to_owned()],
     };
     let expected = "\
+down       6 names without a working cluster: n/a, n/b, n/c, n/d, e.z and others
+failover   1 name moved to another cluster: n/f
 signpost 1, up 2 h, ready
 zones      z. (federation); 4 names of services and namespaces
 listeners  127.0.0.1:53 external

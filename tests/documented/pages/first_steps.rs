@@ -24,7 +24,7 @@ pub const README: &[Step] = &[
         w.check_answer(LISTENER, SHOP, &GATEWAYS[..1])
     }),
     Step::example(
-        "problem    oregon: 104.16.2.2:443 fails and is down, so only names without a better cluster still get it (step 5); reason: connection refused",
+        "problem    oregon: 104.16.2.2:443 fails and is down, so only names without a better cluster still get it; reason: connection refused",
         |w, line| {
             contains(&w.machine().run("signpost status")?, line)?;
             start_load_balancer(w, LOAD_BALANCERS.len() - 1)?;

@@ -100,7 +100,7 @@ function backendItem(backend) {
     if (backend.down || backend.suspect) notes.push(failuresText(backend));
     if (backend.load !== null && backend.load !== undefined) notes.push(`load ${percent(backend.load)}`);
     if (backend.shedPercent > 0 && backend.state !== 'drained') notes.push(`sheds ${backend.shedPercent} %`);
-    if (backend.step && backend.step !== 'working') notes.push(backend.step.replace('reserve', 'in reserve'));
+    if (backend.step && !['working', backend.state].includes(backend.step)) notes.push(backend.step.replace('reserve', 'in reserve'));
     if (backend.role) notes.push(backend.role === 'unlisted' ? 'not in the order' : backend.role);
     if (Number.isInteger(backend.pods)) notes.push(`headless, ${plural(backend.pods, 'pod')}`);
     if (backend.exposure === 'clusterOnly' && !['notExported', 'rejected'].includes(backend.state)) notes.push('only inside the cluster');

@@ -4,7 +4,7 @@
 const STATES = {
     serving: ['serving', 'All clusters that should get the traffic of the name work.'],
     failed_over: ['failed over', 'A cluster that would get traffic has failed or is drained, and another one has taken over.'],
-    down: ['down', 'A name has no working cluster. In one cluster: all external addresses failed their probes.'],
+    down: ['down', 'A name has no working cluster for some or all of its clients. In one cluster: all external addresses failed their probes.'],
     notReady: ['not ready', 'No endpoint is ready, the gateway of a host name is not ready, or there is no address.'],
     suspect: ['suspect', 'Some external addresses are down or reported down, or most services of the cluster became unready at once.'],
     overloaded: ['overloaded', 'Listed after all clusters that are not overloaded.'],

@@ -3,7 +3,7 @@
 let status = null;
 
 const statusPoller = new Poller(REFRESH_INTERVALS.status, async signal => {
-    status = await request('/status', {}, signal);
+    status = await request('/status', { brief: true }, signal);
     showStatus();
 });
 statusPoller.rejected = message => patchChildren($('notices'), [el('li.s-down', {}, mark('down'), ' ', el('span', {}, message))]);
@@ -172,6 +172,9 @@ function showClusters() {
     syncChildren($('cluster-table').querySelector('tbody'), items, cluster => cluster.name, clusterRow);
 
     const notes = clusters.flatMap(cluster => (cluster.notes ?? []).map(note => el('li', {}, `${cluster.name}: ${note}`)));
+    if (status.namesWithEmptyOrder) {
+        notes.push(el('li', {}, `${plural(status.namesWithEmptyOrder, 'name')} without any cluster in one of the orders; see signpost status`));
+    }
     $('cluster-notes').hidden = notes.length === 0;
     patchChildren($('cluster-notes').lastChild, notes);
 }
