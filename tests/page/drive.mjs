@@ -148,10 +148,11 @@ async function testWindow(tab, isFirst, isFull) {
     check((await page.$('img, b')) === null, `${tab.name}: a reason became markup`);
     check((await page.title()) === 'Signpost', `${tab.name}: the title is ${await page.title()}`);
     await tab.inspect('an open service and a drained cluster');
-    if (!isNarrow) await page.evaluate(() => scrollTo(0, 0));
+    // The picture starts below the history, which has the markup of earlier drains.
+    const top = await page.$eval('#clusters', node => node.getBoundingClientRect().top + scrollY - 8);
     await tab.picture(
         `drained-${isNarrow ? 'phone' : 'wide'}-${window.scheme}`,
-        isNarrow ? {} : { clip: { x: 0, y: 0, width: window.width, height: 1300 } },
+        isNarrow ? {} : { clip: { x: 0, y: top, width: window.width, height: 1300 } },
     );
     signpost('undrain', 'ireland');
     await tab.hasNot('the end of the drain', '#cluster-table tbody tr', 'drained');
