@@ -4,6 +4,7 @@
 //! running server before and after they write it, so that a directive without effect is an error.
 
 mod confirmation;
+mod failure;
 mod identity;
 mod store;
 mod target;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use clap::Args;
 use confirmation::Confirmation;
+pub use failure::{DirectiveFailure, describe_drain_by_weight};
 pub use identity::ClusterAccess;
 use jiff::{SignedDuration, Timestamp};
 use signpost_core::model::{FederatedKey, HostName, Label, ServiceKey, parse_duration};
@@ -70,13 +72,13 @@ pub fn apply(
     command: &DirectiveCommand,
     access: &ClusterAccess,
     wait: Option<Duration>,
-) -> Result<(Option<DirectiveData>, String), String> {
+) -> Result<(Option<DirectiveData>, String), DirectiveFailure> {
     let (cluster, service) = find(config, server, target, access.is_given())?;
     let name = object_name(service.as_ref());
     let mut data = data(command, service.as_ref(), Timestamp::now())?;
     let confirmation = Confirmation { config, server, cluster: &cluster, service: service.as_ref() };
     let state = execute(command, access, wait, &confirmation, &name, data.as_mut())
-        .map_err(|error| format!("{target}: {error}"))?;
+        .map_err(|failure| DirectiveFailure { message: format!("{target}: {}", failure.message), ..failure })?;
     Ok((data, state))
 }
 
@@ -89,12 +91,11 @@ fn execute(
     confirmation: &Confirmation<'_>,
     name: &str,
     mut data: Option<&mut DirectiveData>,
-) -> Result<String, String> {
+) -> Result<String, DirectiveFailure> {
     let Confirmation { config, cluster, service, .. } = *confirmation;
     if cluster.source.has_addresses() {
-        return Err(
-            "a cluster with `addresses` has no place for directives: to drain it, set its `weight` to 0".to_owned()
-        );
+        let message = "a cluster with `addresses` has no place for directives: to drain it, set its `weight` to 0";
+        return Err(message.to_owned().into());
     }
 
     // Validate the directive with the parser of the instances that will read it.
@@ -139,13 +140,14 @@ fn execute(
             let action = store.read_action(name).or_else(|| known_action(&confirmation.ask().ok()?, name));
             check_deletable(command, action.as_deref())?;
             if !store.remove(name)? {
-                return Err(format!("there is no directive to delete{}", known.map(other_targets).unwrap_or_default()));
+                let others = known.map(other_targets).unwrap_or_default();
+                return Err(format!("there is no directive to delete{others}").into());
             }
         }
     }
 
     let Some(timeout) = wait else { return Ok("not confirmed".to_owned()) };
-    confirmation.wait(name, data.as_deref(), timeout)
+    Ok(confirmation.wait(name, data.as_deref(), timeout)?)
 }
 
 /// Returns the action of the directive `name`, as the running server knows it.

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use signpost_core::model::{FederatedKey, count_of};
 use signpost_core::settings::{ClusterConfig, Config};
 
+use super::failure::describe_rollout;
 use super::target::nearest_names;
 use crate::admin::client::Server;
 use crate::report::directives::{ClusterDirectives, DirectiveStatus, DirectivesRequest};
@@ -113,8 +114,12 @@ impl Confirmation<'_> {
             if start.elapsed() >= timeout {
                 let cluster = &self.cluster.name;
                 let server = self.server;
-                let advice = "; if a cluster is dead or cut off, set its `weight: 0` at all other instances and reload";
-                let advice = if self.config.has_peers() || server.pod().is_some() { advice } else { "" };
+                let is_for_pods = server.pod().is_some();
+                let mut advice = String::new();
+                if self.config.has_peers() || is_for_pods {
+                    let rollout = describe_rollout(&self.config.path, is_for_pods);
+                    advice = format!("; if a cluster is dead or cut off, set its `weight: 0` and run {rollout}");
+                }
                 return Err(format!(
                     "the change is written to {cluster}, but {server} has not confirmed it within {timeout:?}: \
                      {reason}{advice}"

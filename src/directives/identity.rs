@@ -9,6 +9,7 @@ use signpost_core::settings::{ClusterConfig, ClusterSource, Config};
 use signpost_kube::{ApiClient, ApiError, ErrorReason, Timing};
 
 use super::confirmation::Confirmation;
+use super::failure::DirectiveFailure;
 use super::store;
 use crate::config::{config_option, parse_path, shell_word};
 use crate::diagnose::known_uids::{KnownUid, KnownUids};
@@ -118,7 +119,11 @@ async fn is_read_only(cluster: &ClusterConfig) -> bool {
 
 /// Connects to the API server that the options in `access` select, and checks that it is the one of `target`. The check
 /// compares the UID of its `kube-system` namespace with the expected one, for example from `known`.
-pub async fn verify(target: &Confirmation<'_>, access: &ClusterAccess, known: &KnownUids) -> Result<ApiClient, String> {
+pub async fn verify(
+    target: &Confirmation<'_>,
+    access: &ClusterAccess,
+    known: &KnownUids,
+) -> Result<ApiClient, DirectiveFailure> {
     let Confirmation { config, server, cluster, .. } = *target;
     let name = &cluster.name;
     let source = access.source(target).await?;
@@ -132,16 +137,16 @@ pub async fn verify(target: &Confirmation<'_>, access: &ClusterAccess, known: &K
     let given = access.cluster_uid.clone().map(|uid| KnownUid { uid, origin: "--cluster-uid".to_owned() });
     let mut expected: Vec<KnownUid> = known.get(name).cloned().into_iter().chain(given).collect();
     if expected.is_empty() && server.pod().is_some() {
-        return Err(describe_unknown_uid(cluster, "the name of a context is no proof"));
+        return Err(describe_unknown_uid(cluster, "the name of a context is no proof").into());
     }
     if expected.is_empty() && source == cluster.source {
         // Only the configuration defines the cluster, so there is no other UID to compare with.
         return match context.and_then(|context| context.other_namesake(name, &config.clusters)) {
             None => Ok(api),
-            Some(other) => Err(describe_unknown_uid(
-                cluster,
-                &format!("{subject} has the name of another cluster, {other}, and may lead there"),
-            )),
+            Some(other) => {
+                let reason = format!("{subject} has the name of another cluster, {other}, and may lead there");
+                Err(describe_unknown_uid(cluster, &reason).into())
+            }
         };
     }
 
@@ -154,12 +159,13 @@ pub async fn verify(target: &Confirmation<'_>, access: &ClusterAccess, known: &K
         expected.push(KnownUid { uid, origin: "its configured credentials".to_owned() });
     }
     let Some(expected) = expected.iter().find(|expected| expected.uid != found) else { return Ok(api) };
-    Err(format!(
+    let message = format!(
         "nothing was written: {subject} leads to {}; select {name} with --kubeconfig and --context, or run `signpost \
          diagnose{}` if the context is right",
         known.describe_mismatch(name, &found, expected),
         config_option(&config.path)
-    ))
+    );
+    Err(message.into())
 }
 
 /// Reads the cluster's UID with the credentials in the configuration.
@@ -178,13 +184,15 @@ fn describe_unknown_uid(cluster: &ClusterConfig, reason: &str) -> String {
     )
 }
 
-/// Returns the error message, with a remedy, for a cluster whose UID cannot be read. `subject` names the connection.
-fn describe_unreadable_uid(subject: &str, error: &ApiError) -> String {
+/// Returns the failure, with a remedy, for a cluster whose UID cannot be read. `subject` names the connection.
+fn describe_unreadable_uid(subject: &str, error: &ApiError) -> DirectiveFailure {
     let remedy = if error.reason() == ErrorReason::Forbidden {
         "use an account that may read the namespace kube-system, for example with the ClusterRole signpost-operator of \
          config/rbac/rbac.yaml"
     } else {
-        "check the credentials and the network, or set `weight: 0` for the cluster and reload if its API server is down"
+        "check the credentials and the network"
     };
-    format!("nothing was written, because the cluster behind {subject} cannot be identified ({error}): {remedy}")
+    let message =
+        format!("nothing was written, because the cluster behind {subject} cannot be identified ({error}): {remedy}");
+    DirectiveFailure::of_request(error, message)
 }

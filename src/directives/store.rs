@@ -13,6 +13,7 @@ use signpost_kube::{ApiClient, ApiError, Collection};
 use tokio::runtime::Runtime;
 
 use super::confirmation::Confirmation;
+use super::failure::DirectiveFailure;
 use super::identity::{ClusterAccess, verify};
 use crate::diagnose::known_uids::KnownUids;
 use crate::files::atomic;
@@ -32,14 +33,14 @@ impl DirectiveStore {
         target: &Confirmation<'_>,
         access: &ClusterAccess,
         known: &KnownUids,
-    ) -> Result<DirectiveStore, String> {
+    ) -> Result<DirectiveStore, DirectiveFailure> {
         let cluster = target.cluster;
         if let Some(directory) = cluster.source.manifest_directory() {
             if access.is_given() {
                 let directory = directory.display();
-                return Err(format!(
-                    "the cluster is read from manifests in {directory}: omit --kubeconfig and --context"
-                ));
+                let message =
+                    format!("the cluster is read from manifests in {directory}: omit --kubeconfig and --context");
+                return Err(message.into());
             }
             return Ok(DirectiveStore::Manifests(directory.to_owned()));
         }
@@ -58,14 +59,14 @@ impl DirectiveStore {
     }
 
     /// Creates or replaces a directive.
-    pub fn write(&self, name: &str, data: &DirectiveData) -> Result<(), String> {
+    pub fn write(&self, name: &str, data: &DirectiveData) -> Result<(), DirectiveFailure> {
         match self {
             DirectiveStore::Manifests(directory) => {
                 let file = file(directory, name);
                 let text = directive::config_map(None, name, data).to_string() + "\n";
                 // Instances can run as another user, who must be able to read the file.
                 atomic::replace(&file, 0o666, text.as_bytes())
-                    .map_err(|error| format!("{}: cannot be written: {error}", file.display()))
+                    .map_err(|error| format!("{}: cannot be written: {error}", file.display()).into())
             }
             DirectiveStore::ApiServer { runtime, api, namespace } => {
                 runtime.block_on(write_directive(api, namespace, name, data)).map_err(describe_failure)
@@ -88,14 +89,14 @@ impl DirectiveStore {
     }
 
     /// Deletes a directive. Returns whether there was one.
-    pub fn remove(&self, name: &str) -> Result<bool, String> {
+    pub fn remove(&self, name: &str) -> Result<bool, DirectiveFailure> {
         match self {
             DirectiveStore::Manifests(directory) => {
                 let file = file(directory, name);
                 match fs::remove_file(&file) {
                     Ok(()) => Ok(true),
                     Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-                    Err(error) => Err(format!("{}: cannot be deleted: {error}", file.display())),
+                    Err(error) => Err(format!("{}: cannot be deleted: {error}", file.display()).into()),
                 }
             }
             DirectiveStore::ApiServer { runtime, api, namespace } => {
@@ -163,7 +164,7 @@ pub(super) fn config_maps(namespace: &Label) -> Collection<'_> {
 }
 
 /// Describes a failed write, with the remedy.
-fn describe_failure(failure: ApiError) -> String {
+fn describe_failure(failure: ApiError) -> DirectiveFailure {
     let hint = match failure.code() {
         Some(403) => {
             "; use --context or --kubeconfig with an account that has the role signpost-operator of config/rbac/rbac.yaml"
@@ -171,5 +172,5 @@ fn describe_failure(failure: ApiError) -> String {
         Some(404) => "; create the namespace first, for example with config/rbac/rbac.yaml",
         _ => "",
     };
-    format!("{failure}{hint}")
+    DirectiveFailure::of_request(&failure, format!("{failure}{hint}"))
 }

@@ -116,6 +116,41 @@ fn the_printed_undo_command_works_when_it_is_pasted() {
 }
 
 #[test]
+fn a_drain_without_an_api_server_prints_the_edit_and_the_command_that_replace_it() {
+    let directory = tempfile::tempdir().expect("a writable directory");
+    // Nothing listens on port 1.
+    let kubeconfig = json!({
+        "apiVersion": "v1", "kind": "Config", "current-context": "berlin",
+        "clusters": [{"name": "berlin", "cluster": {"server": "http://127.0.0.1:1"}}],
+        "users": [{"name": "berlin", "user": {"token": "secret"}}],
+        "contexts": [{"name": "berlin", "context": {"cluster": "berlin", "user": "berlin"}}],
+    });
+    let entry = "clusters:\n  - name: berlin\n";
+    let config = format!("admin: off\ndirectives: true\nzones: [{{name: {ZONE}}}]\n{entry}    kubeconfig: berlin\n");
+    fs::write(directory.path().join("berlin"), kubeconfig.to_string()).expect("a writable directory");
+    fs::write(directory.path().join("dns.yaml"), &config).expect("a writable directory");
+    let run = |command: &str| shell(directory.path(), &format!("signpost {command} --config dns.yaml"));
+
+    let edit = "  clusters:\n    - name: berlin\n      weight: 0 # remove this line to end the drain\n";
+    // The first request is the write, or with a UID the check of the cluster's identity.
+    for command in ["drain berlin", "drain berlin/shop/cart", "drain berlin --cluster-uid 1"] {
+        let error = run(&format!("{command} --no-wait")).expect_err("the API server is down");
+        for part in ["connection failed", "whole cluster in dns.yaml", edit, "`signpost reload --config dns.yaml`"] {
+            assert!(error.contains(part), "{command}: {error}");
+        }
+    }
+    for command in ["undrain berlin", "force-up berlin", "drain berlin --until soon"] {
+        let error = run(&format!("{command} --no-wait")).expect_err("the command fails");
+        assert!(!error.contains("weight"), "{command}: {error}");
+    }
+
+    let edited = config.replace(entry, &edit.replace("\n  ", "\n")[2..]);
+    assert!(edited.contains("weight: 0"), "{edited}");
+    fs::write(directory.path().join("dns.yaml"), edited).expect("a writable directory");
+    run("check").expect("the edited file is valid");
+}
+
+#[test]
 fn diagnose_begins_with_the_problems_that_check_finds() {
     let demo = Demo::new();
     fs::write(demo.path().join("config/demo/cluster-1/broken.yaml"), "kind: [").expect("a writable directory");
