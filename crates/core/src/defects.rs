@@ -45,6 +45,14 @@ pub enum Defect {
     RestartForgetsHealth,
     /// A removed address returns when the other voters disappear, although the probes still fail.
     DeadAddressReturns,
+    /// An instance keeps preferring a load balancer of its cluster that no other voter reaches.
+    OwnDeadBalancerStays,
+    /// An address is lost because of one voter, although others have valid ballots.
+    OneOfManyVotersMovesClients,
+    /// A voter lists an address as lost that it has never reached.
+    NeverReachedIsLost,
+    /// A voter lists an address as lost although no ballot of its cluster has arrived since the probes began to fail.
+    OldBallotProvesLink,
     /// Probes always use the longest default interval, although few targets could be probed more often.
     FewTargetsProbedRarely,
     /// A failed probe is not retried early, but only after the regular probe interval.

@@ -4,6 +4,7 @@
 
 mod ballot;
 mod failure_log;
+mod lost;
 mod monitor;
 mod probe;
 mod targets;

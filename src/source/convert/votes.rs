@@ -4,13 +4,16 @@
 //! [{"cluster":"berlin","family":"ipv4","shared":true,"vote":"up","exceptions":{"192.0.2.1:80":"down"}}]
 //! ```
 //!
+//! `signpost.dev/lost` lists load balancers that the instance no longer reaches: `["192.0.2.1:80"]`.
 //! `signpost.dev/waits` lists the clusters that wait to return: `[{"cluster":"berlin","name":"shop/cart","seconds":540}]`.
 //! `signpost.dev/directives` has a hash of the applied directives of each cluster that has any: `{"berlin":81652731}`.
 //!
 //! Unknown keys are ignored, so that later versions can add some.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use signpost_core::index::Object;
@@ -24,10 +27,30 @@ use crate::source::raw::{RawMeta, RawObject};
 /// Annotation with the name of the cluster for which the instance means to vote. Only `signpost diagnose` reads it.
 pub const CLUSTER_ANNOTATION: &str = "signpost.dev/cluster";
 
+/// Checked content of the annotation `signpost.dev/lost`.
+#[derive(Default, Deserialize)]
+#[serde(try_from = "Vec<SocketAddr>")]
+struct LostList(Vec<SocketAddr>);
+
+impl TryFrom<Vec<SocketAddr>> for LostList {
+    type Error = String;
+
+    fn try_from(addresses: Vec<SocketAddr>) -> Result<LostList, String> {
+        if addresses.len() > Ballot::MAX_LOST {
+            Err(format!("exceeds the limit of {} addresses", Ballot::MAX_LOST))
+        } else if addresses.iter().any(|address| address.port() == 0) {
+            Err("port 0 is out of range (1 to 65535)".to_owned())
+        } else {
+            Ok(LostList(addresses))
+        }
+    }
+}
+
 /// Returns the annotations of the Lease for a ballot in `cluster`.
 pub fn ballot_annotations(ballot: &Ballot, cluster: &Label) -> BTreeMap<String, String> {
     let values = [
         ("ballot", json!(&*ballot.parts)),
+        ("lost", json!(&*ballot.lost)),
         ("latency", json!(&*ballot.latency)),
         ("waits", json!(ballot.waits.as_deref())),
         ("directives", json!(ballot.directives)),
@@ -42,12 +65,14 @@ pub(super) fn ballot(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result
     parts.sort_by(|first, second| first.key().cmp(&second.key()));
     // Other invalid annotations do not affect the votes.
     let omitted = &mut conversion.omitted;
+    let LostList(lost) = decode_or_omit(&raw.metadata, "lost", omitted);
     let latency: LatencyReport = decode_or_omit(&raw.metadata, "latency", omitted);
     let waits: Option<Vec<ListedWait>> = decode_or_omit(&raw.metadata, "waits", omitted);
     let directives = decode_or_omit(&raw.metadata, "directives", omitted);
     Ok(Object::Ballot(Ballot {
         instance: raw.metadata.name.as_str().into(),
         parts: parts.into(),
+        lost: lost.into(),
         latency: latency.into(),
         waits: waits.map(Into::into),
         directives,
@@ -88,13 +113,13 @@ mod tests {
     use super::*;
     use crate::source::convert::{Converted, from_encoded};
 
-    fn read(annotations: impl serde::Serialize) -> Result<Object, String> {
+    fn convert(annotations: impl serde::Serialize) -> Converted {
         let lease = json!({"metadata": {"name": "r", "namespace": "signpost", "annotations": annotations}});
-        match from_encoded(
-            ObjectKind::Lease,
-            &EncodedObject::Json(lease.to_string().into()),
-            &ClusterConfig::named("a"),
-        ) {
+        from_encoded(ObjectKind::Lease, &EncodedObject::Json(lease.to_string().into()), &ClusterConfig::named("a"))
+    }
+
+    fn read(annotations: impl serde::Serialize) -> Result<Object, String> {
+        match convert(annotations) {
             Converted::Object { object, .. } => Ok(object),
             Converted::Malformed { problem, .. } => Err(problem.to_string()),
             Converted::NotExported(..) | Converted::Ignored(_) => panic!("the Lease was skipped"),
@@ -116,6 +141,7 @@ mod tests {
             let ballot = Ballot {
                 instance: "r".into(),
                 parts,
+                lost: ["192.0.2.1:80", "[2001:db8::1]:443"].map(|text| text.parse().unwrap()).into(),
                 latency: Default::default(),
                 waits,
                 directives: Some([(label("dead"), 7)].into()),
@@ -124,6 +150,24 @@ mod tests {
             omissions.push(omitted);
         }
         assert_eq!([omissions.first(), omissions.last()], [Some(&0), Some(&1)], "{omissions:?}");
+    }
+
+    #[test]
+    fn an_invalid_list_of_lost_addresses_is_reported_and_leaves_the_votes() {
+        let votes = r#"[{"cluster":"b","family":"ipv4","shared":true,"vote":"up"}]"#;
+        let addresses = |count: usize| json!(Vec::from_iter((1..=count).map(|port| format!("192.0.2.1:{port}"))));
+        for (lost, count, problem) in [
+            (addresses(Ballot::MAX_LOST), Ballot::MAX_LOST, None),
+            (addresses(Ballot::MAX_LOST + 1), 0, Some("limit of 100 addresses")),
+            (json!(["192.0.2.1:80", "192.0.2.1:0"]), 0, Some("port 0")),
+            (json!(["lb.example.com:80"]), 0, Some("socket address")),
+        ] {
+            let converted = convert(json!({"signpost.dev/ballot": votes, "signpost.dev/lost": lost.to_string()}));
+            let Converted::Object { object: Object::Ballot(ballot), omitted, .. } = converted else { panic!("{lost}") };
+            assert_eq!((ballot.parts.len(), ballot.lost.len()), (1, count), "{lost}");
+            assert_eq!(omitted.len(), usize::from(problem.is_some()), "{lost}");
+            assert!(problem.is_none_or(|text| omitted[0].to_string().contains(text)), "{omitted:?}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! A ballot counts for the cluster from which it was read, so no cluster can vote for another one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -90,6 +91,7 @@ pub struct BallotBox {
 #[derive(Debug)]
 struct ReceivedBallot {
     parts: Arc<[BallotPart]>,
+    lost: Arc<[SocketAddr]>,
     waits: Option<Arc<[ListedWait]>>,
     directives: Option<BTreeMap<Label, u32>>,
     at: Moment,
@@ -158,8 +160,13 @@ impl BallotBox {
             return changed;
         }
 
-        let received =
-            ReceivedBallot { parts: ballot.parts.clone(), waits: ballot.waits, directives: ballot.directives, at: now };
+        let received = ReceivedBallot {
+            parts: ballot.parts.clone(),
+            lost: ballot.lost,
+            waits: ballot.waits,
+            directives: ballot.directives,
+            at: now,
+        };
         let previous = ballots.insert(ballot.instance, received);
         let previous_parts = previous.map(|previous| previous.parts).unwrap_or_default();
         if previous_parts != ballot.parts {
@@ -197,15 +204,36 @@ impl BallotBox {
                 own_instance = Some(instance);
             }
             for (instance, ballot) in ballots {
-                if own_instance != Some(&**instance)
-                    && let Some(part) = find_part(&ballot.parts, address.part_key())
-                {
-                    let vote = part.exceptions.get(&text).copied().unwrap_or(part.vote);
-                    counts[vote as usize] += 1;
+                if own_instance != Some(&**instance) {
+                    counts[ballot.vote_on(address, &text) as usize] += 1;
                 }
             }
             majority(counts[Vote::Up as usize], counts[Vote::Down as usize])
         })
+    }
+
+    /// Returns the vote of another cluster than the own one.
+    pub fn vote_of(&self, voter: &Label, address: &ProbedAddress) -> Vote {
+        let text = address.to_string();
+        let mut counts = [0; Vote::ALL.len()];
+        for ballot in self.ballots_of(voter) {
+            counts[ballot.vote_on(address, &text) as usize] += 1;
+        }
+        majority(counts[Vote::Up as usize], counts[Vote::Down as usize])
+    }
+
+    /// Returns the addresses in the field [`Ballot::lost`] of all ballots of `voter`.
+    pub fn listed_as_lost(&self, voter: &Label) -> impl Iterator<Item = SocketAddr> {
+        self.ballots_of(voter).flat_map(|ballot| ballot.lost.iter().copied())
+    }
+
+    /// Returns the arrival of the newest ballot of `voter`, or `None` if none counts.
+    pub fn last_arrival(&self, voter: &Label) -> Option<Moment> {
+        self.ballots_of(voter).map(|ballot| ballot.at).max()
+    }
+
+    fn ballots_of(&self, voter: &Label) -> impl Iterator<Item = &ReceivedBallot> {
+        self.voters.get(voter).into_iter().flat_map(BTreeMap::values)
     }
 
     /// Returns the voting clusters in the order of their names.
@@ -251,6 +279,12 @@ fn majority(up: usize, down: usize) -> Vote {
 }
 
 impl ReceivedBallot {
+    /// Returns the vote on `address`, whose text form is `text`.
+    fn vote_on(&self, address: &ProbedAddress, text: &str) -> Vote {
+        let Some(part) = find_part(&self.parts, address.part_key()) else { return Vote::Abstain };
+        part.exceptions.get(text).copied().unwrap_or(part.vote)
+    }
+
     fn confirms_directives(&self, cluster: &Label, digest: Option<u32>) -> bool {
         self.directives.as_ref().is_some_and(|digests| digests.get(cluster).copied() == digest)
     }

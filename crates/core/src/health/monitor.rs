@@ -11,6 +11,7 @@ use tracing::{info, warn};
 
 use super::ballot::{BALLOT_INTERVAL, BallotBox, ChangedVotes, MIN_BALLOT_INTERVAL, VoterStatus, summarize_votes};
 use super::failure_log::FailureLog;
+use super::lost::{Outages, find_lost};
 use super::probe::{Probe, ProbeState, ProbeUpdate, ProberCommand, may_be_probed};
 use super::targets::{BalancerNameLookup, ProbeTargets, belongs_to_another_cluster, probed_ports, probes_of};
 use super::verdict::{AddressVerdict, VoteTally, votes_for_removal};
@@ -21,7 +22,7 @@ use crate::metrics::Scrape;
 use crate::model::health::{Ballot, ListedWait, ProbedAddress, Vote};
 use crate::model::latency::LatencyReport;
 use crate::model::{ClusterBackend, Exposure, FederatedKey, Health, Label, Moment};
-use crate::settings::{Config, HealthConfig, QuorumConfig};
+use crate::settings::{ClusterSource, Config, HealthConfig, QuorumConfig};
 use crate::table::IngressAddresses;
 
 /// Maximum number of addresses that are logged and counted because they must not be probed.
@@ -48,6 +49,9 @@ pub struct HealthMonitor {
     /// Ballots of all clusters. `None`: `quorum: local`.
     ballots: Option<BallotBox>,
     own_ballot: OwnBallot,
+    outages: Outages,
+    /// Addresses of the own cluster that no other voter reaches, see [`find_lost`].
+    lost: BTreeSet<ProbedAddress>,
     /// Addresses that must not be probed, with their clusters.
     refused_addresses: BTreeSet<(Label, IpAddr)>,
     /// Number of addresses that are suspect or down.
@@ -167,6 +171,8 @@ struct OwnBallot {
     /// True if a vote has changed since then.
     is_outdated: bool,
     omitted_parts: usize,
+    /// Number of lost addresses that exceed [`Ballot::MAX_LOST`].
+    omitted_lost: usize,
 }
 
 /// State of an address that a snapshot keeps across a restart.
@@ -212,7 +218,15 @@ impl HealthMonitor {
             returns: BTreeSet::new(),
             saved: HashMap::new(),
             ballots: None,
-            own_ballot: OwnBallot { content: ballot, sent_at: Moment::default(), is_outdated: true, omitted_parts: 0 },
+            own_ballot: OwnBallot {
+                content: ballot,
+                sent_at: Moment::default(),
+                is_outdated: true,
+                omitted_parts: 0,
+                omitted_lost: 0,
+            },
+            outages: Outages::default(),
+            lost: BTreeSet::new(),
             refused_addresses: BTreeSet::new(),
             failing: 0,
             transitions: [0; 3],
@@ -260,6 +274,7 @@ impl HealthMonitor {
             self.remove_if_unused(address);
             self.evaluate(address, now);
         }
+        self.update_lost();
     }
 
     /// Sets the addresses of a service. Only the load balancers of exported backends are probed.
@@ -486,6 +501,7 @@ impl HealthMonitor {
         {
             self.targets.replace(address, &state.probes, &[], &mut self.effects.commands);
             self.failing -= usize::from(state.health() != Health::Up);
+            self.outages.remove(address);
             self.own_ballot.is_outdated = true;
         }
     }
@@ -563,6 +579,7 @@ impl HealthMonitor {
         if let Some(ballots) = &mut self.ballots {
             let changed = ballots.insert(cluster, ballot, now);
             self.evaluate_changed(changed, now);
+            self.update_lost();
         }
         self.effects.has_other_ballots = true;
     }
@@ -599,6 +616,7 @@ impl HealthMonitor {
         }
         changed.addresses.extend(self.targets.resume(&mut self.effects.commands));
         self.evaluate_changed(changed, now);
+        self.update_lost();
         if self.next_ballot().is_some_and(|at| at <= now) {
             self.send_ballot(now);
         }
@@ -626,6 +644,27 @@ impl HealthMonitor {
         }
         self.own_ballot.sent_at = now;
         self.effects.ballot = Some(self.own_ballot.content.clone());
+    }
+
+    /// Derives the lost addresses from the current ballots: those that this instance lists, and those of its own cluster.
+    fn update_lost(&mut self) {
+        let mut lost = BTreeSet::new();
+        if let Some(ballots) = &self.ballots
+            && let Some(own) = self.config.own_voter().map(|id| self.config.cluster(id))
+        {
+            let (listed, omitted) = self.outages.for_ballot(ballots);
+            self.own_ballot.is_outdated |= listed != self.own_ballot.content.lost;
+            self.own_ballot.content.lost = listed;
+            self.own_ballot.omitted_lost = omitted;
+            // The probes of an instance outside of the cluster pass the load balancer, so they need no correction.
+            if own.source == ClusterSource::InCluster {
+                lost = find_lost(ballots, &own.name);
+            }
+        }
+        for state in lost.symmetric_difference(&self.lost).filter_map(|address| self.addresses.get(address)) {
+            self.effects.services.extend(state.services.iter().map(|key| (**key).clone()));
+        }
+        self.lost = lost;
     }
 
     fn evaluate_changed(&mut self, ChangedVotes { parts, addresses }: ChangedVotes, now: Moment) {
@@ -664,6 +703,8 @@ impl HealthMonitor {
         let tally = VoteTally::count(&self.votes_with(address, vote));
         let has_failed_here = vote == Vote::Down && was_reached;
         let verdict = old.verdict.next(tally, self.votes_needed(), has_failed_here, now);
+        let is_outage = has_failed_here || (vote == Vote::Down && defect!(NeverReachedIsLost));
+        self.outages.set(address, is_outage && !is_own_cluster, now);
 
         let state = self.addresses.get_mut(address).expect("the address was found above");
         let effects = &mut self.effects;
@@ -837,6 +878,29 @@ impl HealthMonitor {
         requests.peek().is_some() && requests.all(AddressState::works)
     }
 
+    /// Reports whether an IP address of a backend is in the own cluster, and no other voter reaches one of its probed ports.
+    pub fn is_lost(
+        &self,
+        key: &FederatedKey,
+        backend: &ClusterBackend,
+        ip: IpAddr,
+        lookup_name: &BalancerNameLookup<'_>,
+    ) -> bool {
+        !self.lost.is_empty()
+            && probes_of(key, backend, self.cluster_name(backend), ip, lookup_name)
+                .any(|(address, _)| self.is_address_lost(&address) && self.counts_for(key, &address))
+    }
+
+    /// Reports whether a probed address is in the own cluster, and no other voter reaches it.
+    pub fn is_address_lost(&self, address: &ProbedAddress) -> bool {
+        self.lost.contains(address) && self.addresses.contains_key(address)
+    }
+
+    /// Returns the addresses for which [`is_address_lost`](Self::is_address_lost) holds.
+    pub fn lost_addresses(&self) -> impl Iterator<Item = (&ProbedAddress, &AddressState)> {
+        self.lost.iter().filter_map(|address| self.addresses.get_key_value(address))
+    }
+
     /// Reports whether the verdict on an address affects the answers for `service`.
     pub fn counts_for(&self, service: &FederatedKey, address: &ProbedAddress) -> bool {
         self.ignored.get(service).is_none_or(|ignored| ignored.binary_search(address).is_err())
@@ -965,6 +1029,8 @@ impl HealthMonitor {
         scrape.gauge("signpost_health_own_ballot_counted", help, &[], is_counted);
         let help = "Parts of this instance's ballot that are omitted, because it would exceed 32 KiB.";
         scrape.gauge("signpost_health_ballot_parts_omitted", help, &[], self.own_ballot.omitted_parts);
+        let help = "Lost addresses of other clusters that this instance's ballot omits, because it lists 100 others.";
+        scrape.gauge("signpost_health_ballot_lost_omitted", help, &[], self.own_ballot.omitted_lost);
         let help = "Ballots that were ignored, because eight other instances vote for their cluster.";
         scrape.counter("signpost_health_ballots_ignored_total", help, &[], ballots.ignored);
         for VoterStatus { cluster, ballots, .. } in ballots.voters() {

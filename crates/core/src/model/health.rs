@@ -97,6 +97,20 @@ impl ProbedAddress {
         Some(ProbedAddress { cluster, host, port: port.parse().ok()?, service })
     }
 
+    /// Returns the address of the shared TCP probe of `socket`, or `None` for port 0.
+    pub fn shared(cluster: Label, socket: SocketAddr) -> Option<ProbedAddress> {
+        let port = NonZeroU16::new(socket.port())?;
+        Some(ProbedAddress { cluster, host: BalancerHost::Ip(socket.ip()), port, service: None })
+    }
+
+    /// Returns the IP address and port of a shared TCP probe. Returns `None` for a host name or a service's own probe.
+    pub fn shared_socket(&self) -> Option<SocketAddr> {
+        match self.host {
+            BalancerHost::Ip(ip) => self.service.is_none().then(|| SocketAddr::new(ip, self.port.get())),
+            BalancerHost::Name(_) => None,
+        }
+    }
+
     /// Returns the text form without the service.
     pub fn host_port(&self) -> String {
         match &self.host {
@@ -133,6 +147,8 @@ pub struct Ballot {
     pub instance: Arc<str>,
     /// Votes in the order of [`BallotPart::key`]. A missing part means no opinion.
     pub parts: Arc<[BallotPart]>,
+    /// Load balancers of other clusters that the instance no longer reaches, although the ballots of these clusters arrive.
+    pub lost: Arc<[SocketAddr]>,
     /// Round-trip times from the instance's cluster.
     pub latency: Arc<LatencyReport>,
     /// Clusters that must wait before they return (`returnAfter`); `None`: the instance has no opinion.
@@ -155,6 +171,8 @@ pub struct ListedWait {
 impl Ballot {
     /// Maximum size of the parts as JSON, in bytes.
     pub const MAX_SIZE: usize = 32 << 10;
+    /// Maximum number of addresses in [`lost`](Ballot::lost).
+    pub const MAX_LOST: usize = 100;
 }
 
 /// Votes on addresses that usually fail together: those of one cluster, family and kind of probe.

@@ -83,13 +83,7 @@ impl MeasuringInstance {
 
     /// Passes a ballot of a replica in the cluster `from`.
     pub fn receive(&mut self, now: Moment, from: usize, replica: &str, report: Arc<LatencyReport>) {
-        let ballot = Object::Ballot(Ballot {
-            instance: replica.into(),
-            parts: Arc::default(),
-            latency: report,
-            waits: None,
-            directives: None,
-        });
+        let ballot = Object::Ballot(Ballot { instance: replica.into(), latency: report, ..Ballot::default() });
         self.handle(now, Event::ClusterUpdate(ClusterId(from as u16), Update::Apply(ballot)));
     }
 

@@ -59,6 +59,7 @@ fn address_in_b(ip: &str) -> ProbedAddress {
 }
 
 const IP: &str = "104.16.1.1";
+const OWN_IP: &str = "104.16.0.1";
 const HTTP: &str = "104.16.1.1 http path=/ status=200-299";
 
 impl TestMonitor {
@@ -120,9 +121,28 @@ impl TestMonitor {
     /// Applies a ballot with a vote on [`IP`].
     fn receive(&mut self, cluster: &str, instance: &str, vote: Vote) {
         let (parts, _) = summarize_votes([(&address_in_b(IP), vote)].into_iter());
-        let ballot =
-            Ballot { instance: instance.into(), parts, latency: Arc::default(), waits: None, directives: None };
+        let ballot = Ballot { instance: instance.into(), parts, ..Ballot::default() };
         self.inner.apply_ballot(&label(cluster), ballot, self.now);
+    }
+
+    /// Applies a ballot with a vote on [`OWN_IP`], which it may list as lost. Returns the services that need new answers.
+    fn receive_on_own(&mut self, cluster: &str, instance: &str, vote: Vote, is_listed: bool) -> Vec<String> {
+        let address = ProbedAddress::parse(label("a"), &format!("{OWN_IP}:80")).unwrap();
+        let (parts, _) = summarize_votes([(&address, vote)].into_iter());
+        let lost = address.shared_socket().filter(|_| is_listed).into_iter().collect();
+        let ballot = Ballot { instance: instance.into(), parts, lost, ..Ballot::default() };
+        self.inner.apply_ballot(&label(cluster), ballot, self.now);
+        self.effects().services.iter().map(ToString::to_string).collect()
+    }
+
+    fn is_lost(&self, name: &str) -> bool {
+        let backend = &self.services[name][0];
+        self.inner.is_lost(&key(name), backend, backend.ingress[0], &hostname)
+    }
+
+    /// Returns the lost addresses in a ballot that must be sent within this time.
+    fn listed_after(&mut self, millis: u64) -> Vec<String> {
+        self.wait(millis).ballot.expect("a ballot is due").lost.iter().map(ToString::to_string).collect()
     }
 
     fn wait(&mut self, millis: u64) -> HealthEffects {
@@ -286,6 +306,100 @@ fn a_cluster_has_one_vote_from_at_most_eight_ballots() {
     assert_eq!(monitor.health("new"), [Health::Up], "the voters do not know this address");
     monitor.wait(7_000);
     assert_eq!((votes(&monitor), monitor.inner.is_own_ballot_counted()), (vec![Vote::Abstain; 3], Some(false)));
+}
+
+#[test]
+fn a_ballot_lists_a_reached_address_that_fails_while_the_ballots_of_its_cluster_arrive() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Majority);
+    monitor.set_service("never-reached", &[backend(1, &["104.16.1.2"])]);
+    monitor.set_service("request", &[with_probe("http", backend(1, &["104.16.1.3"]))]);
+    let named = ClusterBackend { hostnames: vec!["lb.example.com".into()], ..backend(1, &["104.16.1.4"]) };
+    monitor.set_service("named", &[named]);
+    monitor.set_service("own", &[backend(0, &[OWN_IP])]);
+    monitor.receive("b", "r0", Vote::Abstain);
+    monitor.wait(1_000);
+    monitor.report("104.16.1.2", Rejected);
+    monitor.report("104.16.1.3", Up);
+    for probe in [IP, OWN_IP, "104.16.1.4", &HTTP.replace(IP, "104.16.1.3")] {
+        monitor.report(probe, Up);
+        monitor.report(probe, Rejected);
+    }
+    assert!(monitor.listed_after(200).is_empty(), "the ballot of b is older than the failure");
+    monitor.receive("a", "r1", Vote::Abstain);
+    monitor.receive("b", "r0", Vote::Abstain);
+    assert_eq!(monitor.listed_after(200), ["104.16.1.1:80"]);
+    assert_eq!(monitor.listed_after(6_500), ["104.16.1.1:80"]);
+    assert!(monitor.listed_after(300).is_empty(), "the ballot of b has expired");
+    monitor.receive("b", "r0", Vote::Abstain);
+    assert_eq!(monitor.listed_after(200), ["104.16.1.1:80"]);
+    monitor.set_service("web", &[]);
+    assert!(monitor.listed_after(200).is_empty(), "the address is no longer probed");
+}
+
+#[test]
+fn the_clusters_share_the_limit_of_lost_addresses() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Majority);
+    let mut ips = Vec::from_iter((1..=150).map(|n| format!("104.16.1.{n}")));
+    monitor.set_service("web", &[backend(1, &Vec::from_iter(ips.iter().map(String::as_str)))]);
+    monitor.set_service("small", &[backend(2, &["104.16.2.1"])]);
+    ips.push("104.16.2.1".to_owned());
+    for ip in &ips {
+        monitor.report(ip, Up);
+        monitor.report(ip, Silent);
+    }
+    monitor.wait(200);
+    monitor.receive("b", "r0", Vote::Abstain);
+    monitor.receive("c", "r0", Vote::Abstain);
+    let listed = monitor.listed_after(200);
+    assert_eq!((listed.len(), monitor.inner.own_ballot.omitted_lost), (Ballot::MAX_LOST, 51));
+    assert_eq!(listed.last().unwrap(), "104.16.2.1:80");
+}
+
+#[test]
+fn an_own_address_is_lost_if_all_other_voters_with_ballots_list_it_and_vote_down() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Majority);
+    monitor.set_service("own", &[backend(0, &[OWN_IP])]);
+    monitor.report(OWN_IP, Up);
+    let mut was_lost = false;
+    for (cluster, instance, vote, is_listed, expected, why) in [
+        ("a", "r1", Vote::Abstain, true, false, "the own cluster is no other voter"),
+        ("b", "r0", Vote::Down, false, false, "the address is not listed"),
+        ("b", "r0", Vote::Abstain, true, false, "the vote is not down"),
+        ("b", "r0", Vote::Down, true, true, "the only other voter has lost it"),
+        ("b", "r1", Vote::Abstain, false, true, "a new replica has no opinion"),
+        ("b", "r1", Vote::Up, false, false, "a tie is up"),
+        ("b", "r1", Vote::Down, false, true, "the cluster votes down again"),
+        ("c", "r0", Vote::Abstain, false, false, "a third voter does not confirm it"),
+    ] {
+        let services = monitor.receive_on_own(cluster, instance, vote, is_listed);
+        assert_eq!((monitor.is_lost("own"), monitor.is_lost("web")), (expected, false), "{why}");
+        assert_eq!(services, if expected == was_lost { &[][..] } else { &["ns/own"] }, "{why}");
+        was_lost = expected;
+    }
+
+    // The ballot of c expires first, and then that of b.
+    monitor.wait(3_000);
+    monitor.receive_on_own("b", "r0", Vote::Down, true);
+    for (millis, expected) in [(4_000, true), (3_000, false)] {
+        assert_eq!(Vec::from_iter(monitor.wait(millis).services), [key("own")]);
+        assert_eq!((monitor.is_lost("own"), monitor.health("own")), (expected, vec![Health::Up]));
+    }
+}
+
+#[test]
+fn an_instance_outside_of_its_cluster_trusts_its_own_probes() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Majority);
+    monitor.set_service("own", &[backend(0, &[OWN_IP])]);
+    monitor.receive_on_own("b", "r0", Vote::Down, true);
+    assert!(monitor.is_lost("own"));
+    let (config, health) = config(&["a", "b", "c"], QuorumConfig::Majority);
+    let mut config = Arc::unwrap_or_clone(config);
+    config.clusters[0].source = ClusterSource::Kubeconfig { file: None, context: None };
+    monitor.inner.reconfigure(Arc::new(config), &health);
+    monitor.set_service("own", &[backend(0, &[OWN_IP])]);
+    monitor.inner.remove_unused(monitor.now);
+    assert!(!monitor.is_lost("own"));
+    assert!(monitor.effects().services.contains(&key("own")));
 }
 
 #[test]
