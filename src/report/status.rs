@@ -331,6 +331,7 @@ impl ClusterStatus {
 
         let mut problems = failures.problems;
         problems.extend(notes::cluster_problems(state, id, missing));
+        problems.extend(state.control.health().and_then(|health| lost_addresses(health, &cluster.name)));
         if let Some(problem) = claim_problem {
             problems.push(problem);
         }
@@ -470,6 +471,21 @@ fn misconfigured_probes(health: &HealthMonitor) -> Option<String> {
         state.describe_probe(),
         failure_suffix(state)
     ))
+}
+
+/// Cause and effect of [`HealthMonitor::is_address_lost`].
+pub(super) const LOST: &str = "lost: no other voter reaches it, and probes from inside the cluster may bypass the load \
+                               balancer; names without another address here are in reserve";
+
+/// Describes the first lost address of a cluster, and counts the others. Addresses with a worse verdict have their own sentence.
+fn lost_addresses(health: &HealthMonitor, cluster: &Label) -> Option<String> {
+    let mut all =
+        health.lost_addresses().filter(|(address, state)| address.cluster == *cluster && state.health() == Health::Up);
+    let (address, _) = all.next()?;
+    Some(match all.count() {
+        0 => format!("{address} is {LOST}"),
+        count => format!("{address} is {LOST} (the same for {})", count_of(count, "other probe")),
+    })
 }
 
 /// Returns the end of a sentence about a failing address. It is empty if this instance knows no reason.

@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 use signpost_core::directives::TrackedDirective;
-use signpost_core::health::HealthMonitor;
+use signpost_core::health::{AddressState, HealthMonitor};
 use signpost_core::load::{LoadSource, LoadSubject};
 use signpost_core::model::health::ProbedAddress;
-use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey};
+use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey, Health};
 
 use crate::report::directives::DirectiveStatus;
-use crate::report::status::KeptReason;
+use crate::report::status::{KeptReason, LOST};
 use crate::report::{Inspector, strings};
 
 /// Inputs to a service's answers besides its objects: probe results, operator directives, loads and API server contact.
@@ -208,10 +208,18 @@ fn address_health(health: &HealthMonitor, service: &FederatedKey, state: &Inspec
             failure: address_state.failure.as_deref().map(str::to_owned),
             misconfigured: health.is_misconfigured(address, address_state),
             health: address_state.health().label().to_owned(),
-            effect: KeptReason::of(address_state, health).map(KeptReason::describe),
+            effect: describe_effect(health, address, address_state),
             votes: votes_on(health, address, state),
         })
         .collect()
+}
+
+/// Returns the sentence for [`AddressHealth::effect`].
+fn describe_effect(health: &HealthMonitor, address: &ProbedAddress, state: &AddressState) -> Option<String> {
+    if state.health() == Health::Up && health.is_address_lost(address) {
+        return Some(LOST.to_owned());
+    }
+    KeptReason::of(state, health).map(KeptReason::describe)
 }
 
 /// Returns the vote of each voter on `address`. Without voters, the only vote is that of this instance.

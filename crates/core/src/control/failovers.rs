@@ -242,6 +242,12 @@ impl Control {
                 let (address, _) = self.find_probed_address(cluster, name?, |health| health == Health::Up)?;
                 Some(format!("{} passes its probe", address.host_port()))
             }
+            (Cause::Lost, false) => {
+                let monitor = self.health()?;
+                let mut addresses = self.probed_addresses(name?).into_iter();
+                let (address, _) = addresses.find(|(address, _)| monitor.is_address_lost(address))?;
+                Some(format!("no other cluster reaches {}", address.host_port()))
+            }
             (Cause::MissingPods | Cause::FalseCondition, false) => {
                 match backend?.origin.as_ref().and_then(|origin| origin.unready.as_ref()) {
                     None | Some(Reason::NoReadyEndpoint { .. }) => Some("no ready pod".to_owned()),
@@ -249,10 +255,10 @@ impl Control {
                 }
             }
             (Cause::BelowMinimum, false) => backend?.shortfall(),
-            (Cause::Waiting, true) => self.forced_up_cause(cluster, subject),
+            (Cause::Waiting | Cause::Lost, true) => self.forced_up_cause(cluster, subject),
             (Cause::MissingPods | Cause::FalseCondition | Cause::BelowMinimum, true)
             | (Cause::Waiting, false)
-            | (Cause::Lost | Cause::LastResort | Cause::Held | Cause::NoAddress | Cause::Absent, _) => None,
+            | (Cause::LastResort | Cause::Held | Cause::NoAddress | Cause::Absent, _) => None,
         }
     }
 
@@ -320,7 +326,7 @@ fn general_cause(change: &ServingChange) -> &'static str {
         None | Some(Cause::LastResort) => ("priorities have changed", "priorities have changed"),
         Some(Cause::Waiting) => ("waiting for returnAfter", "no longer in reserve"),
         Some(Cause::BelowMinimum) => ("too few ready pods", "no longer in reserve"),
-        Some(Cause::Lost) => ("no other cluster reaches its load balancer", "its load balancer is reached again"),
+        Some(Cause::Lost) => ("no other cluster reaches its load balancer", "its load balancer is no longer lost"),
         Some(Cause::Held) => ("most services became unready at once", "the cluster is no longer listed last"),
         Some(Cause::Drained) => ("drained, or weight 0", "no longer drained"),
         Some(Cause::FalseCondition) if change.is_same_cause => {

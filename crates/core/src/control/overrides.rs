@@ -335,7 +335,7 @@ impl Overrides {
             request_succeeds: is_up
                 && has_false_condition
                 && monitor.request_succeeds(key, backend, address, lookup_name),
-            is_lost: false,
+            is_lost: is_up && !is_forced_up && monitor.is_lost(key, backend, address, lookup_name),
         }
     }
 

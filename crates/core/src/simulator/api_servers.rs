@@ -45,24 +45,33 @@ impl Simulation {
         Ok(())
     }
 
-    /// Writes a ballot with these votes on the targets into a cluster.
-    pub fn write_votes(&mut self, cluster: usize, name: &str, votes: &[Vote]) {
-        let (parts, _) = summarize_votes(self.targets.iter().map(|(_, address, _)| address).zip(votes.iter().copied()));
-        self.write_ballot(
-            cluster,
-            &Ballot { instance: name.into(), parts, latency: Default::default(), waits: None, directives: None },
-        );
+    /// Writes a ballot with these votes on the targets into a cluster. It lists each target with a down vote as lost.
+    fn write_votes(&mut self, cluster: usize, name: &str, votes: &[Vote]) {
+        let votes = self.targets.iter().map(|(_, address, _)| address).zip(votes.iter().copied());
+        let down = votes.clone().filter(|(_, vote)| *vote == Vote::Down);
+        let lost = down.filter_map(|(address, _)| address.shared_socket()).collect();
+        let (parts, _) = summarize_votes(votes);
+        self.write_ballot(cluster, &Ballot { instance: name.into(), parts, lost, ..Ballot::default() });
     }
 
-    /// Writes random ballots into a cluster, some of them in the name of its real instances.
+    /// Writes the next false ballot of an incident. Some of them have the name of a real instance.
     pub fn forge_ballot(&mut self, incident: usize) {
-        let InjectedFault::ForgedBallots { cluster } = self.plan.incidents[incident].fault else { return };
-        if self.active.contains(&incident) {
-            let votes: Vec<Vote> = (0..self.targets.len()).map(|_| Vote::ALL[self.below(3) as usize]).collect();
-            let name = format!("r{}", self.below(8));
-            let at = self.now + 200 + self.below(2 * SECOND);
-            self.write_votes(cluster, &name, &votes);
-            self.push(at, SimulatorEvent::ForgeBallot { incident });
+        if !self.active.contains(&incident) {
+            return;
+        }
+        match self.plan.incidents[incident].fault {
+            InjectedFault::ForgedBallots { cluster } => {
+                let votes: Vec<Vote> = (0..self.targets.len()).map(|_| Vote::ALL[self.below(3) as usize]).collect();
+                let name = format!("r{}", self.below(8));
+                let at = self.now + 200 + self.below(2 * SECOND);
+                self.write_votes(cluster, &name, &votes);
+                self.push(at, SimulatorEvent::ForgeBallot { incident });
+            }
+            InjectedFault::LyingVoter { cluster } => {
+                self.write_votes(cluster, "r0", &vec![Vote::Down; self.targets.len()]);
+                self.push(self.now + 5 * SECOND, SimulatorEvent::ForgeBallot { incident });
+            }
+            _ => unreachable!("other faults forge no ballots"),
         }
     }
 }

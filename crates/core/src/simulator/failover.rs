@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::InjectedFault::{
-    AddressDown, AddressSilent, ApiDown, Bypass, ClusterDown, Latency, NoConnection, PacketLoss,
+    AddressDown, AddressSilent, ApiDown, ApiUnreachable, Bypass, ClusterDown, Latency, LyingVoter, NoConnection,
+    PacketLoss,
 };
 use super::probes::NetworkPath;
 use super::{
@@ -36,7 +37,7 @@ type Outcome = Result<(), Violation>;
 /// Clusters with one instance and one load balancer each, so that targets, instances and clusters have equal numbers.
 struct Federation {
     simulation: Simulation,
-    /// Clusters whose load balancer is dead.
+    /// Clusters that clients must avoid, usually because their load balancer is dead.
     dead: Vec<usize>,
 }
 
@@ -139,13 +140,16 @@ impl Federation {
 
     /// Checks that the answers of all survivors are right now, and during this time.
     fn expect_right_answers(&mut self, duration: Millis) -> Outcome {
-        let survivors = self.survivors();
+        self.expect_right_answers_from(&self.survivors(), duration)
+    }
+
+    fn expect_right_answers_from(&mut self, asked: &[usize], duration: Millis) -> Outcome {
         let mut checked = None;
         for _ in 0..=duration / STEP {
             let instances = &self.simulation.instances;
-            let transitions: Vec<_> = survivors.iter().map(|n| instances[*n].monitor().transitions()).collect();
-            if checked.replace(transitions.clone()) != Some(transitions) {
-                self.check_answers(&survivors)?;
+            let versions: Vec<_> = asked.iter().map(|n| instances[*n].health_version()).collect();
+            if checked.replace(versions.clone()) != Some(versions) {
+                self.check_answers(asked)?;
             }
             self.run(STEP)?;
         }
@@ -169,14 +173,23 @@ impl Federation {
         if health == [expected] { Ok(()) } else { Err(format!("c{target} is {health:?} instead of {expected:?}")) }
     }
 
-    /// Lets the first cluster report all addresses as down for a minute.
-    fn lie(&mut self) -> Outcome {
-        self.simulation.stop_instance(0);
-        for _ in 0..12 {
-            self.simulation.write_votes(0, "r0", &vec![Vote::Down; self.simulation.targets.len()]);
-            self.expect_right_answers(5 * SECOND)?;
+    /// Checks that a target is lost for the instance in its cluster, and suspect for all others. Clients must avoid it from now on.
+    fn expect_yielding(&mut self, target: usize) -> Outcome {
+        self.dead.push(target);
+        for instance in self.survivors() {
+            let found = (self.simulation.health(instance, target), self.simulation.is_lost(instance, target));
+            let expected = if instance == target { (Health::Up, true) } else { (Health::Suspect, false) };
+            if found != expected {
+                return Err(format!("c{target} has {found:?} instead of {expected:?} in instance {instance}"));
+            }
         }
         Ok(())
+    }
+
+    /// Replaces the instance in the first cluster by one that reports all addresses as down and lost.
+    fn lie(&mut self) {
+        self.simulation.stop_instance(0);
+        self.fail(LyingVoter { cluster: 0 });
     }
 
     /// Lets the second load balancer refuse connections for one second, and later be silent for one second.
@@ -194,8 +207,14 @@ impl Federation {
 /// Causes the event in a row of the table. Its last failure affects the second cluster.
 fn cause(row: &str, seed: u64, clusters: usize, settings: InstanceSettings) -> Result<Federation, String> {
     let firewall = NoConnection { from: 0, to: 1 };
-    let permanent = if row.starts_with("A firewall") { std::slice::from_ref(&firewall) } else { &[] };
-    let mut federation = Federation::start(seed, clusters, settings, permanent)?;
+    let mut permanent = Vec::new();
+    if row.starts_with("A firewall has always") {
+        permanent.push(firewall.clone());
+    }
+    if row.contains("kube-proxy") {
+        permanent.push(Bypass { cluster: 1 });
+    }
+    let mut federation = Federation::start(seed, clusters, settings, &permanent)?;
     let refusal = AddressDown { target: 1 };
     let loss = ClusterDown { cluster: 1 };
     let mut after_third_cluster = |pause: Millis, fault| {
@@ -217,7 +236,19 @@ fn cause(row: &str, seed: u64, clusters: usize, settings: InstanceSettings) -> R
         "A cluster has been gone for minutes, and another load balancer fails" => {
             after_third_cluster(5 * MINUTE, refusal)?
         }
-        "One voter reports working addresses as down" => federation.lie()?,
+        "A load balancer fails, and kube-proxy hides this from its cluster" => {
+            federation.fail(AddressSilent { target: 1 })
+        }
+        "A cluster has been gone for minutes, and kube-proxy hides the failure of another load balancer" => {
+            after_third_cluster(5 * MINUTE, AddressSilent { target: 1 })?
+        }
+        "One voter reports working addresses as down" => federation.lie(),
+        "A cluster has been gone for minutes, and one voter reports working addresses as down" => {
+            federation.fail(ClusterDown { cluster: 2 });
+            federation.run(5 * MINUTE)?;
+            federation.lie();
+        }
+        "A firewall starts to block the probes of one instance" => federation.fail(firewall),
         "A firewall has always blocked the probes of one instance" => {}
         "1 % of the packets are lost" => federation.fail(PacketLoss),
         "A load balancer fails for one second" => federation.interrupt()?,
@@ -239,14 +270,15 @@ fn documented_rows() -> Vec<(&'static str, Vec<(usize, &'static str)>)> {
 /// Checks one cell of the table, such as `removed after 3 s`.
 fn check_cell(row: &str, cell: &str, seed: u64, clusters: usize) -> Outcome {
     let mut federation = cause(row, seed, clusters, MAJORITY)?;
-    let (health, seconds) = match cell.strip_suffix(" s").and_then(|cell| cell.split_once(" after ")) {
-        Some(("removed", seconds)) => (Health::Down, seconds),
-        Some(("suspect", seconds)) => (Health::Suspect, seconds),
-        None if cell == "no change" => (Health::Up, "0"),
-        _ => panic!("docs/voting.md has an unknown result: {cell}"),
-    };
+    let (result, seconds) = cell.strip_suffix(" s").and_then(|cell| cell.split_once(" after ")).unwrap_or((cell, "0"));
     federation.run(seconds.parse::<Millis>().expect("a number of seconds") * SECOND)?;
-    federation.expect_health(1, health)?;
+    match result {
+        "removed" => federation.expect_health(1, Health::Down)?,
+        "suspect" => federation.expect_health(1, Health::Suspect)?,
+        "yields" => federation.expect_yielding(1)?,
+        "no change" => federation.expect_health(1, Health::Up)?,
+        _ => panic!("docs/voting.md has an unknown result: {cell}"),
+    }
     federation.expect_right_answers(OBSERVATION)
 }
 
@@ -258,7 +290,7 @@ fn each_row_of_the_documented_table_holds() {
 fn check_table(seeds: u64) {
     let mut failures = Vec::new();
     let rows = documented_rows();
-    assert_eq!(rows.len(), 12);
+    assert_eq!(rows.len(), 16);
     for (row, cells) in rows {
         for (clusters, cell) in cells.into_iter().filter(|(_, cell)| *cell != "–") {
             let failure = (1..=seeds).find_map(|seed| Some((seed, check_cell(row, cell, seed, clusters).err()?)));
@@ -276,8 +308,13 @@ fn instances_that_decide_alone_give_right_answers_after_the_same_events() {
 
 fn check_table_without_votes(seeds: u64) {
     for (row, cells) in documented_rows() {
+        // Only votes can correct probes that take another path than the clients.
+        if row.contains("kube-proxy") || row.starts_with("A firewall starts") {
+            continue;
+        }
         for (clusters, cell) in cells.into_iter().filter(|(_, cell)| *cell != "–") {
-            let limit = if cell == "no change" || row.ends_with("restarts") { 0 } else { 4 * SECOND };
+            let limit =
+                if cell == "no change" || row.ends_with("restarts") || row.contains("voter") { 0 } else { 4 * SECOND };
             for seed in 1..=seeds {
                 let outcome =
                     cause(row, seed, clusters, LOCAL).and_then(|mut federation| federation.expect_failover(limit));
@@ -323,6 +360,40 @@ fn bypassed_load_balancer(seed: u64) -> Outcome {
     federation.fail(AddressSilent { target: 1 });
     federation.run(4 * SECOND)?;
     federation.check_answers(&[0])
+}
+
+/// A cluster that has yielded returns when its load balancer recovers, and also when the only other cluster disappears.
+fn end_of_yielding(seed: u64) -> Outcome {
+    let mut federation = Federation::start(seed, 2, MAJORITY, &[Bypass { cluster: 1 }])?;
+    for is_other_cluster_lost in [false, true] {
+        federation.fail(AddressSilent { target: 1 });
+        federation.run(MINUTE)?;
+        federation.expect_yielding(1)?;
+        if is_other_cluster_lost {
+            federation.fail(ClusterDown { cluster: 0 });
+        }
+        federation.repair(AddressSilent { target: 1 });
+        federation.expect_failover(8 * SECOND)?;
+        if federation.simulation.is_lost(1, 1) {
+            return Err("c1 is still lost".to_owned());
+        }
+    }
+    Ok(())
+}
+
+/// The first of two instances loses all contact with the second cluster, which still reads its ballots and must not yield.
+fn voter_without_contact(seed: u64) -> Outcome {
+    let mut federation = Federation::start(seed, 2, MAJORITY, &[])?;
+    federation.fail(NoConnection { from: 0, to: 1 });
+    federation.fail(ApiUnreachable { from: 0, to: 1 });
+    federation.expect_right_answers_from(&[1], MINUTE)
+}
+
+/// A firewall has always blocked the probes of the only other voter that is left.
+fn firewall_of_the_last_voter(seed: u64) -> Outcome {
+    let mut federation = Federation::start(seed, 3, MAJORITY, &[NoConnection { from: 0, to: 1 }])?;
+    federation.fail(ClusterDown { cluster: 2 });
+    federation.expect_failover(4 * SECOND)
 }
 
 #[test]
@@ -491,11 +562,16 @@ fn a_day_with_delays_and_packet_loss(seed: u64) -> Outcome {
 type Scenario = fn(u64) -> Outcome;
 
 /// Scenarios by the defect that they find, with their numbers of seeds.
-const SCENARIOS: [(Defect, Scenario, u64); 21] = [
+const SCENARIOS: [(Defect, Scenario, u64); 26] = [
     (Defect::StaleBallotCounted, |seed| check_row("Two clusters disappear", 3, seed), SEEDS),
     (Defect::SuspectStaysInBand, |seed| check_row("A cluster disappears", 2, seed), SEEDS),
     (Defect::UpVotesDoNotProtect, broken_route, SEEDS),
     (Defect::OwnSuccessCounts, bypassed_load_balancer, SEEDS),
+    (Defect::OwnDeadBalancerStays, |seed| check_row("A load balancer fails, and kube-proxy", 2, seed), SEEDS),
+    (Defect::OwnDeadBalancerStays, end_of_yielding, SEEDS),
+    (Defect::OneOfManyVotersMovesClients, |seed| check_row("One voter reports", 3, seed), SEEDS),
+    (Defect::OldBallotProvesLink, voter_without_contact, SEEDS),
+    (Defect::NeverReachedIsLost, firewall_of_the_last_voter, SEEDS),
     (Defect::FirewallMovesClients, firewall_without_voters, SEEDS),
     (Defect::RestartForgetsHealth, restarts_with_a_silent_load_balancer, SEEDS),
     (Defect::RestartForgetsHealth, restarts_during_an_outage, SEEDS),

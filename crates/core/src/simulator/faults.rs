@@ -28,6 +28,8 @@ pub enum InjectedFault {
     Crash { instance: usize },
     /// Arbitrary ballots are written in a cluster.
     ForgedBallots { cluster: usize },
+    /// Ballots are written in a cluster that report all addresses as down and lost.
+    LyingVoter { cluster: usize },
     /// All addresses, instances and the API server of a cluster are unreachable.
     ClusterDown { cluster: usize },
     /// An address refuses connections for a moment again and again.

@@ -41,7 +41,9 @@ impl Simulation {
             InjectedFault::Crash { instance } if !self.is_active(|other| *other == fault) => {
                 self.stop_instance(instance)
             }
-            InjectedFault::ForgedBallots { .. } => self.push(self.now, SimulatorEvent::ForgeBallot { incident }),
+            InjectedFault::ForgedBallots { .. } | InjectedFault::LyingVoter { .. } => {
+                self.push(self.now, SimulatorEvent::ForgeBallot { incident })
+            }
             _ => {}
         }
         self.active.push(incident);

@@ -11,7 +11,7 @@ use crate::control::{Action, Control, Environment, Event};
 use crate::dns::zonefile::ZoneData;
 use crate::health::{HealthMonitor, SavedHealth};
 use crate::index::{ObjectKind, Update};
-use crate::model::health::Ballot;
+use crate::model::health::{Ballot, ProbedAddress};
 use crate::model::{ClusterId, Health, Label, Moment};
 use crate::settings::{ClusterConfig, Config, HealthConfig, QuorumConfig, ZoneConfig};
 use crate::table::{GeoMap, Publisher};
@@ -81,6 +81,12 @@ impl SimulatedInstance {
     pub fn monitor(&self) -> &HealthMonitor {
         self.control.health().expect("the configuration has health checks")
     }
+
+    /// Returns a value that changes with each verdict, and whenever an address is lost or found.
+    pub fn health_version(&self) -> ([u64; 3], Vec<ProbedAddress>) {
+        let monitor = self.monitor();
+        (monitor.transitions(), monitor.lost_addresses().map(|(address, _)| address.clone()).collect())
+    }
 }
 
 /// Returns the configuration of an instance in the cluster `own`. All clusters vote.
@@ -140,9 +146,9 @@ impl Simulation {
 
     /// Passes an event to an instance, and checks the rules.
     pub fn handle(&mut self, instance: usize, event: Event) -> Result<(), Violation> {
-        let transitions = self.instances[instance].monitor().transitions();
+        let version = self.instances[instance].health_version();
         self.drive(instance, event);
-        if self.instances[instance].monitor().transitions() != transitions {
+        if self.instances[instance].health_version() != version {
             return self.check_changes(instance);
         }
         // A missed change lasts, so one target in each step is enough to find it.

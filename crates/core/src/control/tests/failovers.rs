@@ -2,9 +2,11 @@
 
 use super::sets::{Gateways, name};
 use super::*;
-use crate::health::ProbeState;
+use crate::health::{ProbeState, summarize_votes};
 use crate::ladder::NameState;
 use crate::model::Condition;
+use crate::model::health::{ProbedAddress, Vote};
+use crate::settings::QuorumConfig;
 use crate::table::Trouble;
 
 pub(super) fn sentences(actions: Vec<Action>) -> Vec<String> {
@@ -81,6 +83,44 @@ fn names_that_change_their_candidate_set_do_not_displace_a_newer_outage() {
     let newest = all.control.publisher.newest_names(Trouble::Down, 2);
     assert_eq!(crate::model::sorted_unique(newest.into_iter()), [1, 3].map(name));
     assert_eq!(all.control.publisher.newest_names(Trouble::Down, 9).len(), 4);
+}
+
+#[test]
+fn a_cluster_yields_without_a_wait_while_the_only_other_voter_has_lost_its_load_balancer() {
+    for shares in [true, false] {
+        let all = &mut start(600, shares, 30);
+        let mut config = Config::clone(all.control.config());
+        config.own_cluster = Some(ClusterId(0));
+        config.health.as_mut().unwrap().quorum = QuorumConfig::Majority;
+        for cluster in &mut config.clusters {
+            cluster.vote_namespace = Some(config.namespace.clone());
+        }
+        all.control.reload(Arc::new(config));
+        all.finish();
+        all.control.wait(100);
+        let addresses = |all: &Gateways| query_addresses(all.control.publisher.reader(), View::External, "n599");
+
+        let own = ProbedAddress::parse(all.control.cluster_name(ClusterId(0)).clone(), "104.0.0.1:443").unwrap();
+        let (parts, _) = summarize_votes([(&own, Vote::Down)].into_iter());
+        let lost = own.shared_socket().into_iter().collect();
+        let ballot = Object::Ballot(Ballot { instance: "r0".into(), parts, lost, ..Ballot::default() });
+        let yields = "a stops serving 600 names: no other cluster reaches 104.0.0.1:443; clients go to b";
+        all.put(1, ballot.clone());
+        expect(all, &[yields], [0, 600, 600]);
+        assert_eq!(addresses(all), [[104, 1, 0, 1]]);
+
+        // The ballot expires.
+        all.control.wait(6);
+        expect(all, &["a starts serving 600 names: its load balancer is no longer lost; clients go to a, b"], [0; 3]);
+        assert_eq!(addresses(all).len(), 2);
+
+        // The cluster stays ahead of a failing one.
+        all.put(1, ballot);
+        expect(all, &[yields], [0, 600, 600]);
+        all.set_pods(1, 0, false);
+        all.finish();
+        assert_eq!(addresses(all), [[104, 0, 0, 1]]);
+    }
 }
 
 #[test]
