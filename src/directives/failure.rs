@@ -31,8 +31,8 @@ impl From<String> for DirectiveFailure {
 /// Returns the edit of the configuration `file` that drains `cluster`, and the command that applies it.
 pub fn describe_drain_by_weight(cluster: &str, file: &Path, is_for_pods: bool) -> String {
     format!(
-        "If the API server of {cluster} is down, drain the whole cluster in {}:\n\n  \
-         clusters:\n    - name: {cluster}\n      weight: 0 # remove this line to end the drain\n\nThen run {}",
+        "if the API server of {cluster} is down, drain the whole cluster: add `weight: 0` to the entry `name: {cluster}` of \
+         `clusters` in {}\nthen run {}",
         file.display(),
         describe_rollout(file, is_for_pods)
     )

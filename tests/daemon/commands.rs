@@ -125,17 +125,18 @@ fn a_drain_without_an_api_server_prints_the_edit_and_the_command_that_replace_it
         "users": [{"name": "berlin", "user": {"token": "secret"}}],
         "contexts": [{"name": "berlin", "context": {"cluster": "berlin", "user": "berlin"}}],
     });
-    let entry = "clusters:\n  - name: berlin\n";
-    let config = format!("admin: off\ndirectives: true\nzones: [{{name: {ZONE}}}]\n{entry}    kubeconfig: berlin\n");
+    let config = format!(
+        "admin: off\ndirectives: true\nzones: [{{name: {ZONE}}}]\nclusters:\n  - name: berlin\n    kubeconfig: berlin\n"
+    );
     fs::write(directory.path().join("berlin"), kubeconfig.to_string()).expect("a writable directory");
     fs::write(directory.path().join("dns.yaml"), &config).expect("a writable directory");
     let run = |command: &str| shell(directory.path(), &format!("signpost {command} --config dns.yaml"));
 
-    let edit = "  clusters:\n    - name: berlin\n      weight: 0 # remove this line to end the drain\n";
+    let edit = "add `weight: 0` to the entry `name: berlin` of `clusters` in dns.yaml";
     // The first request is the write, or with a UID the check of the cluster's identity.
     for command in ["drain berlin", "drain berlin/shop/cart", "drain berlin --cluster-uid 1"] {
         let error = run(&format!("{command} --no-wait")).expect_err("the API server is down");
-        for part in ["connection failed", "whole cluster in dns.yaml", edit, "`signpost reload --config dns.yaml`"] {
+        for part in ["connection failed", edit, "`signpost reload --config dns.yaml`"] {
             assert!(error.contains(part), "{command}: {error}");
         }
     }
@@ -144,8 +145,7 @@ fn a_drain_without_an_api_server_prints_the_edit_and_the_command_that_replace_it
         assert!(!error.contains("weight"), "{command}: {error}");
     }
 
-    let edited = config.replace(entry, &edit.replace("\n  ", "\n")[2..]);
-    assert!(edited.contains("weight: 0"), "{edited}");
+    let edited = config + "    weight: 0\n";
     fs::write(directory.path().join("dns.yaml"), edited).expect("a writable directory");
     run("check").expect("the edited file is valid");
 }

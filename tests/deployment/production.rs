@@ -156,6 +156,12 @@ impl World {
         });
     }
 
+    /// Waits until a pod in `node` reports that its cluster yields, because no other voter reaches the application.
+    fn wait_for_lost_balancer(&self, node: &Node) {
+        let problem = format!("problem    {}: {}:80 is lost", node.name, cart_address(node));
+        self.wait_for_output(&format!("signpost status --context {}", node.name), &problem);
+    }
+
     /// Checks the answers of the first `count` clusters, for the Internet and for their pods.
     fn check_answers(&self, count: usize) {
         let installed = &self.nodes[..count];

@@ -187,6 +187,21 @@ impl Node {
         }
     }
 
+    /// Drops the packets from the Internet to the load balancer whose first port is `port`. Pods still reach its address,
+    /// because kube-proxy sends their connections straight to the Service.
+    pub fn break_balancer(&self, port: u16) {
+        self.run(&format!("iptables --insert {}", self.balancer_rule(port)));
+    }
+
+    /// Undoes [`Node::break_balancer`].
+    pub fn repair_balancer(&self, port: u16) {
+        self.run(&format!("iptables --delete {}", self.balancer_rule(port)));
+    }
+
+    fn balancer_rule(&self, port: u16) -> String {
+        format!("PREROUTING -t raw -i hub -d {} -j DROP", self.balancer_address(port))
+    }
+
     fn administrator(&self) -> Kubectl<'_> {
         Kubectl { kubeconfig: self.kubeconfig(), directory: self.disk(), namespace: Some(&self.network) }
     }

@@ -25,6 +25,7 @@ fn the_file_changes_and_a_cluster_joins_and_leaves_without_new_pods() {
     world.check_answers(3);
     assert_eq!(berlin.kubectl(&list_pods), pods, "no pod was replaced");
 
+    lose_a_balancer_while_tokyo_is_off(&world);
     remove_tokyo(&world, &original_corefile);
     update_the_survivor(&world);
     world.stop();
@@ -61,6 +62,24 @@ fn change_the_file(world: &World) {
     world.assert_prints(outdated, "has neither the keys in berlin");
 }
 
+/// Checks that berlin yields to oregon, although oregon's vote alone cannot remove berlin's dead load balancer.
+fn lose_a_balancer_while_tokyo_is_off(world: &World) {
+    let [berlin, oregon, tokyo] = &world.nodes[..] else { panic!("the world has three clusters") };
+    let paris = CLIENT_NETWORKS[0].0;
+    tokyo.cut_off();
+    berlin.break_balancer(80);
+    for server in [berlin, oregon] {
+        world.wait_for_answer(server, paris, oregon);
+    }
+    world.wait_for_lost_balancer(berlin);
+
+    berlin.repair_balancer(80);
+    for server in [berlin, oregon] {
+        world.wait_for_answer(server, paris, berlin);
+    }
+    tokyo.reconnect();
+}
+
 fn remove_tokyo(world: &World, original_corefile: &str) {
     let [first, uninstall, second] = documented_commands("Remove a cluster");
     // The program gets no confirmation here.
@@ -82,6 +101,11 @@ fn remove_tokyo(world: &World, original_corefile: &str) {
 fn update_the_survivor(world: &World) {
     // The load balancers of berlin keep working, so only the new weight can move its clients.
     world.nodes[0].run("iptables --insert INPUT -p tcp --dport 6443 -j REJECT --reject-with tcp-reset");
+    let advice = world.run("! signpost drain berlin");
+    assert!(
+        advice.contains("`weight: 0` to the entry `name: berlin`") && advice.contains("run `signpost apply`"),
+        "{advice}"
+    );
     let edit = "sed -i 's/^    region: europe.*/&\\n    weight: 0/' signpost.yaml; ! signpost apply";
     world.assert_prints(edit, "berlin is not updated");
     let oregon = &world.nodes[1];

@@ -7,14 +7,16 @@ use signpost_testkit::nodes::Node;
 use signpost_testkit::validators::ROOT;
 use signpost_testkit::{check_equal, wait_for};
 
-use self::Expect::{Failover, NoFailure};
+use self::Expect::{Failover, NoFailure, Yield};
 use super::clients::{Client, Request, uptime};
-use super::{DEADLINE, IMAGE, World, add_ingress, documented_commands};
+use super::{CART, DEADLINE, IMAGE, World, add_ingress, cart_address, documented_commands};
 
 /// TTL of the application's name. With the shortest one, caches hide the fewest wrong answers and lost queries.
 pub const TTL: Duration = Duration::from_secs(5);
 /// Longest time until Signpost's answers reflect a failure (docs/voting.md).
 const DETECTION: Duration = Duration::from_secs(4);
+/// Longest time until a cluster yields because nobody reaches its load balancer (docs/voting.md).
+const YIELDING: Duration = Duration::from_secs(7);
 /// Time for which a cache can exceed the TTL, because it counts whole seconds.
 const TTL_ROUNDING: Duration = Duration::from_secs(1);
 /// Time for which all requests must reach the expected cluster before the next event. It is longer than the TTL
@@ -33,6 +35,8 @@ enum Expect {
     NoFailure(&'static str),
     /// Requests may fail for the detection time plus the TTL. This cluster serves all later ones.
     Failover(&'static str),
+    /// Like `Failover`, but one of the name servers needs the time [`YIELDING`].
+    Yield(&'static str),
 }
 
 /// Pod in berlin, pod in oregon, and client on the Internet near oregon.
@@ -57,6 +61,15 @@ fn requests_fail_only_until_a_failure_is_detected_and_the_ttl_ends() {
     users.observe("the pods in oregon die", [NoFailure("berlin"), Failover("berlin"), Failover("berlin")]);
     oregon.kubectl(&["-n", "shop", "scale", "deployment/cart", "--replicas=1"]);
     users.observe("the pods return", AT_HOME);
+
+    oregon.break_balancer(80);
+    let event = "the load balancer in oregon dies";
+    let failed = users.observe(event, [NoFailure("berlin"), NoFailure("oregon"), Yield("berlin")]);
+    assert!(failed > 0, "the load balancer still works");
+    check_both_name_servers(&world, berlin);
+    world.wait_for_lost_balancer(oregon);
+    oregon.repair_balancer(80);
+    users.observe("the load balancer returns", AT_HOME);
 
     oregon.cut_off();
     let failed = users.observe("oregon is cut off", [NoFailure("berlin"), NoFailure("oregon"), Failover("berlin")]);
@@ -91,6 +104,14 @@ fn install_and_delegate(world: &World) {
     // The parent zone has the page's record for this name, and the route needs no other change.
     add_ingress(&world.nodes[1], "blog");
     world.wait_for_validated("blog.example.com", &world.nodes[1]);
+}
+
+/// Checks that each name server sends the client on the Internet to `expected`. Its resolver may have asked only one of them.
+fn check_both_name_servers(world: &World, expected: &Node) {
+    for server in &world.nodes {
+        let addresses = world.name_server(server).addresses(CART, "A");
+        assert_eq!(addresses, Ok(vec![cart_address(expected).into()]), "name server in {}", server.name);
+    }
 }
 
 /// Kills the web server without warning, and keeps Kubernetes from replacing it.
@@ -159,17 +180,17 @@ impl Users<'_> {
 impl Expect {
     fn cluster(self) -> &'static str {
         match self {
-            NoFailure(cluster) | Failover(cluster) => cluster,
+            NoFailure(cluster) | Failover(cluster) | Yield(cluster) => cluster,
         }
     }
 
     fn allows(self, request: &Request, event_time: Duration) -> bool {
-        match self {
-            NoFailure(_) => request.result.is_ok(),
-            Failover(cluster) => {
-                request.start < event_time + DETECTION + TTL + TTL_ROUNDING || request.is_served_by(cluster)
-            }
-        }
+        let detection = match self {
+            NoFailure(_) => return request.result.is_ok(),
+            Failover(_) => DETECTION,
+            Yield(_) => YIELDING,
+        };
+        request.start < event_time + detection + TTL + TTL_ROUNDING || request.is_served_by(self.cluster())
     }
 }
 

@@ -106,7 +106,7 @@ fn a_cluster_yields_without_a_wait_while_the_only_other_voter_has_lost_its_load_
         let ballot = Object::Ballot(Ballot { instance: "r0".into(), parts, lost, ..Ballot::default() });
         let yields = "a stops serving 600 names: no other cluster reaches 104.0.0.1:443; clients go to b";
         all.put(1, ballot.clone());
-        expect(all, &[yields], [0, 600, 600]);
+        expect(all, &[yields], [0, 600, 0]);
         assert_eq!(addresses(all), [[104, 1, 0, 1]]);
 
         // The ballot expires.
@@ -116,7 +116,7 @@ fn a_cluster_yields_without_a_wait_while_the_only_other_voter_has_lost_its_load_
 
         // The cluster stays ahead of a failing one.
         all.put(1, ballot);
-        expect(all, &[yields], [0, 600, 600]);
+        expect(all, &[yields], [0, 600, 0]);
         all.set_pods(1, 0, false);
         all.finish();
         assert_eq!(addresses(all), [[104, 0, 0, 1]]);
