@@ -149,6 +149,21 @@ tests:
             exp_annotations:
               summary: No instance of publish writes DNSEndpoints, so the records at the provider do not change.
               runbook: docs/operations.md#signpostnotpublishing
+  - name: a rollout reaches berlin after eight minutes, and misses tokyo for a quarter of an hour
+    interval: 1m
+    input_series:
+      - {series: 'signpost_health_voter_config_differs{instance="a", cluster="berlin"}', values: 0 1x7 0x15}
+      - {series: 'signpost_health_voter_config_differs{instance="a", cluster="tokyo"}', values: 0 1x14 0x8}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: SignpostConfigDiffers, exp_alerts: []}
+      - eval_time: 11m
+        alertname: SignpostConfigDiffers
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, cluster: tokyo}
+            exp_annotations:
+              summary: a and an instance in tokyo have different settings for the traffic.
+              runbook: docs/operations.md#signpostconfigdiffers
+      - {eval_time: 16m, alertname: SignpostConfigDiffers, exp_alerts: []}
   - name: one instance misses the first stage of a rollover, because its file is invalid
     interval: 1m
     input_series:

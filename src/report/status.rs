@@ -335,6 +335,10 @@ impl ClusterStatus {
         if let Some(problem) = claim_problem {
             problems.push(problem);
         }
+        let voter = voters.iter().find(|voter| voter.cluster == cluster.name);
+        if voter.is_some_and(|voter| voter.has_lasting_config_difference(state.now)) {
+            problems.push(CONFIG_DIFFERS.to_owned());
+        }
 
         let mut notes = strings(harmless);
         if let Some(note) = failures.note {
@@ -378,7 +382,7 @@ impl ClusterStatus {
             routes: cluster.hosts.then(|| count_routes(state, id)),
             problems,
             notes,
-            voter: voters.iter().find(|voter| voter.cluster == cluster.name).map(|voter| VoterReplicas {
+            voter: voter.map(|voter| VoterReplicas {
                 counted: voter.ballots as u64,
                 ballot_age_seconds: state.seconds_since(voter.last_ballot),
             }),
@@ -454,6 +458,10 @@ impl fmt::Display for HealthSummary {
         }
     }
 }
+
+/// Problem of a cluster for which [`VoterStatus::has_lasting_config_difference`] holds.
+const CONFIG_DIFFERS: &str = "an instance there has another `order`, `clients` or `returnAfter`, or other clusters or weights; \
+    give all instances the same configuration";
 
 /// Description of a probe for which [`HealthMonitor::is_misconfigured`] holds.
 pub(super) const MISCONFIGURED: &str = "has never succeeded in any cluster, and is probably misconfigured";

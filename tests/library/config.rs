@@ -1,5 +1,6 @@
 //! Valid and invalid configurations: the cases in `config_cases.txt`, the files in `config/`, and limits.
 
+mod digest;
 mod hosts;
 mod shipped;
 

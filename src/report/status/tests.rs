@@ -1,12 +1,16 @@
+use std::num::NonZeroU8;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use signpost_core::control::{Control, Environment, Event};
+use signpost_core::control::{Action, Control, Environment, Event};
 use signpost_core::index::{Object, Update};
 use signpost_core::ladder::NameState;
+use signpost_core::metrics::Scrape;
+use signpost_core::model::health::Ballot;
 use signpost_core::model::{Category, Moment};
-use signpost_core::settings::{ClusterConfig, Config};
+use signpost_core::settings::{ClusterConfig, Config, HealthConfig, ProbeThresholds, QuorumConfig};
 use signpost_core::table::Publisher;
+use signpost_core::test_support::label;
 
 use super::*;
 use crate::source::convert::{self, Converted};
@@ -85,6 +89,45 @@ fn the_status_shows_current_problems_only() {
     control.handle(now, Event::ClusterUpdate(id, slice(1)));
     *status.conditions() = Default::default();
     assert_eq!(problems(&control), Vec::<String>::new());
+}
+
+#[test]
+fn another_configuration_is_a_problem_after_ten_minutes() {
+    let voter = |name| ClusterConfig { vote_namespace: Some(label("signpost")), ..ClusterConfig::named(name) };
+    let mut config = Config::with_clusters(vec![voter("a"), voter("b")]);
+    let thresholds = ProbeThresholds { fall: NonZeroU8::MIN, rise: NonZeroU8::MIN };
+    config.health = Some(HealthConfig { interval: None, timeout: None, thresholds, quorum: QuorumConfig::Majority });
+    config.own_cluster = Some(ClusterId(0));
+    let same = Some(config.traffic_digest());
+    let other = same.map(|digest| !digest);
+    let mut control = Control::new(Publisher::new(Arc::new(config), &[], 0).0, Environment::default());
+    let source = &SourceStatus::new(Instant::now());
+    let mut now = Moment::default();
+    // Each phase has the ballots of the cluster `b`, their duration in seconds, the gauge, and whether there is a problem.
+    for (ballots, seconds, gauge, is_problem) in [
+        (&[("r0", same), ("r1", None)][..], 700, 0.0, false),
+        (&[("r0", same), ("r1", other)], 600, 1.0, false),
+        (&[("r0", same), ("r2", other)], 10, 1.0, true),
+        (&[("r0", same)], 10, 0.0, false),
+        (&[("r0", other)], 602, 1.0, true),
+        (&[], 10, 0.0, false),
+    ] {
+        for _ in 0..seconds / 2 {
+            now = now + Duration::from_secs(2);
+            for action in control.handle(now, Event::Timeout) {
+                assert!(!matches!(action, Action::WriteBallot(ballot) if ballot.config != same));
+            }
+            for &(instance, config) in ballots {
+                let ballot = Object::Ballot(Ballot { instance: instance.into(), config, ..Ballot::default() });
+                control.handle(now, Event::ClusterUpdate(ClusterId(1), Update::Apply(ballot)));
+            }
+        }
+        let mut scrape = Scrape::default();
+        control.health().unwrap().write_metrics(&mut scrape);
+        assert_eq!(scrape.get("signpost_health_voter_config_differs", &[("cluster", "b")]), Some(gauge), "{ballots:?}");
+        let status = ServerStatus::new(&Inspector { control: &control, sources: vec![source; 2], now });
+        assert_eq!(status.to_string().contains(&format!("problem    b: {CONFIG_DIFFERS}")), is_problem, "{ballots:?}");
+    }
 }
 
 #[test]

@@ -166,6 +166,13 @@ groups:
         annotations:
           summary: "{{ $value }} of the instances count no voter in {{ $labels.cluster }}. The cluster's vote counts as not down."
           runbook: docs/operations.md#signpostvotermissing
+      - alert: SignpostConfigDiffers
+        expr: signpost_health_voter_config_differs == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} and an instance in {{ $labels.cluster }} have different settings for the traffic."
+          runbook: docs/operations.md#signpostconfigdiffers
       - alert: SignpostObjectsSkipped
         # Each new process counts the known objects again in its first list. `increase` would take that for new ones.
         expr: >-

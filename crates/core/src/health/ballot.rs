@@ -17,6 +17,8 @@ pub const BALLOT_INTERVAL: Duration = Duration::from_secs(2);
 pub const MIN_BALLOT_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for which a received ballot counts. It covers two failed writes.
 pub const BALLOT_LIFETIME: Duration = Duration::from_secs(7);
+/// Time for which the configurations of two instances may differ without being a problem. A rollout needs that long.
+const CONFIG_ROLLOUT_TIME: Duration = Duration::from_secs(600);
 /// Maximum number of ballots that count for one cluster.
 const MAX_BALLOTS: usize = 8;
 /// Number of down votes up to which a part lists them as exceptions, even if they are its most frequent vote. A part's
@@ -84,6 +86,10 @@ fn find_part<'a>(parts: &'a [BallotPart], key: PartKey<'_>) -> Option<&'a Ballot
 pub struct BallotBox {
     /// Ballots by voting cluster and instance.
     voters: BTreeMap<Label, BTreeMap<Arc<str>, ReceivedBallot>>,
+    /// Hash of this instance's configuration.
+    own_config: u32,
+    /// Voting clusters that have a ballot with another hash, each with the time since which it has had one.
+    config_differs_since: BTreeMap<Label, Moment>,
     /// Number of ballots that were ignored because their cluster had [`MAX_BALLOTS`] others.
     pub ignored: u64,
 }
@@ -94,6 +100,7 @@ struct ReceivedBallot {
     lost: Arc<[SocketAddr]>,
     waits: Option<Arc<[ListedWait]>>,
     directives: Option<BTreeMap<Label, u32>>,
+    config: Option<u32>,
     at: Moment,
 }
 
@@ -105,6 +112,15 @@ pub struct VoterStatus {
     pub ballots: usize,
     /// Arrival of the newest of these ballots.
     pub last_ballot: Option<Moment>,
+    /// Time since which the configuration of one of its instances differs from that of this instance.
+    pub config_differs_since: Option<Moment>,
+}
+
+impl VoterStatus {
+    /// Reports whether the configuration has differed for longer than a rollout takes.
+    pub fn has_lasting_config_difference(&self, now: Moment) -> bool {
+        self.config_differs_since.is_some_and(|since| now - since >= CONFIG_ROLLOUT_TIME)
+    }
 }
 
 /// Addresses on which a vote may have changed.
@@ -151,6 +167,21 @@ impl BallotBox {
         }
     }
 
+    /// Sets the hash with which the next ballots are compared.
+    pub fn set_own_config(&mut self, digest: u32) {
+        self.own_config = digest;
+    }
+
+    /// Records whether a ballot of `cluster` has another configuration than this instance.
+    fn compare_configs(&mut self, cluster: &Label, now: Moment) {
+        let mut digests = self.voters[cluster].values().filter_map(|ballot| ballot.config);
+        if digests.any(|digest| digest != self.own_config) {
+            self.config_differs_since.entry(cluster.clone()).or_insert(now);
+        } else {
+            self.config_differs_since.remove(cluster);
+        }
+    }
+
     /// Counts a ballot that an instance has just written in `cluster`, instead of its previous one.
     pub fn insert(&mut self, cluster: &Label, ballot: Ballot, now: Moment) -> ChangedVotes {
         let mut changed = ChangedVotes::default();
@@ -165,6 +196,7 @@ impl BallotBox {
             lost: ballot.lost,
             waits: ballot.waits,
             directives: ballot.directives,
+            config: ballot.config,
             at: now,
         };
         let previous = ballots.insert(ballot.instance, received);
@@ -172,6 +204,7 @@ impl BallotBox {
         if previous_parts != ballot.parts {
             changed.add_differences(&previous_parts, &ballot.parts);
         }
+        self.compare_configs(cluster, now);
         changed
     }
 
@@ -183,6 +216,8 @@ impl BallotBox {
                 changed.add_differences(&old.parts, &[]);
             }
         }
+        // A cluster with other ballots is compared again when the next one arrives.
+        self.config_differs_since.retain(|cluster, _| self.voters.get(cluster).is_some_and(|left| !left.is_empty()));
         changed
     }
 
@@ -242,6 +277,7 @@ impl BallotBox {
             cluster: cluster.clone(),
             ballots: ballots.len(),
             last_ballot: ballots.values().map(|ballot| ballot.at).max(),
+            config_differs_since: self.config_differs_since.get(cluster).copied(),
         })
     }
 

@@ -253,7 +253,11 @@ impl HealthMonitor {
             self.ballots = None;
             return;
         }
-        self.ballots.get_or_insert_default().set_voters(self.config.voters());
+        let digest = self.config.traffic_digest();
+        self.own_ballot.content.config = Some(digest);
+        let ballots = self.ballots.get_or_insert_default();
+        ballots.set_voters(self.config.voters());
+        ballots.set_own_config(digest);
         let voters = self.voters().len();
         let needed = self.votes_needed();
         if needed > voters {
@@ -1033,9 +1037,13 @@ impl HealthMonitor {
         scrape.gauge("signpost_health_ballot_lost_omitted", help, &[], self.own_ballot.omitted_lost);
         let help = "Ballots that were ignored, because eight other instances vote for their cluster.";
         scrape.counter("signpost_health_ballots_ignored_total", help, &[], ballots.ignored);
-        for VoterStatus { cluster, ballots, .. } in ballots.voters() {
+        for VoterStatus { cluster, ballots, config_differs_since, .. } in ballots.voters() {
             let help = "Instances of a voting cluster whose ballots count.";
-            scrape.gauge("signpost_health_voter_replicas", help, &[("cluster", cluster.as_str())], ballots);
+            let labels = [("cluster", cluster.as_str())];
+            scrape.gauge("signpost_health_voter_replicas", help, &labels, ballots);
+            let help =
+                "1 while an instance of a voting cluster has other orders, clients, returnAfter, clusters or weights.";
+            scrape.gauge("signpost_health_voter_config_differs", help, &labels, config_differs_since.is_some());
         }
     }
 }

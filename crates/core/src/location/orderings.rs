@@ -56,6 +56,10 @@ impl GeoCode {
         let letters: [u8; 2] = text.as_bytes().try_into().ok()?;
         letters.iter().all(u8::is_ascii_uppercase).then_some(GeoCode(letters))
     }
+
+    pub fn letters(self) -> [u8; 2] {
+        self.0
+    }
 }
 
 /// Data from which the order of the clusters for a client network is computed.

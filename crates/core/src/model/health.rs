@@ -156,6 +156,8 @@ pub struct Ballot {
     /// Hash of the directives that the instance has applied, for each cluster that has any; `None`: its answers are not up
     /// to date yet.
     pub directives: Option<BTreeMap<Label, u32>>,
+    /// [Hash](crate::settings::Config::traffic_digest) of the settings that must be equal in all instances; `None`: unknown.
+    pub config: Option<u32>,
 }
 
 /// Cluster that has failed for a name, and must not get its traffic back yet.

@@ -5,6 +5,7 @@ mod acme;
 mod claims;
 mod clients;
 mod cluster;
+mod digest;
 pub mod document;
 #[cfg(any(test, feature = "test-support"))]
 mod examples;

@@ -33,6 +33,11 @@ impl TrafficOrder {
         self.0.keys()
     }
 
+    /// Returns the listed clusters with their places, in the order of their names.
+    pub fn entries(&self) -> impl Iterator<Item = (&Label, &OrderEntry)> {
+        self.0.iter()
+    }
+
     /// Reports whether `group` is the last of several groups.
     pub fn ends_with(&self, group: u16) -> bool {
         group > 0 && self.0.values().all(|entry| entry.group <= group)

@@ -46,7 +46,7 @@ impl Simulation {
     }
 
     /// Writes a ballot with these votes on the targets into a cluster. It lists each target with a down vote as lost.
-    fn write_votes(&mut self, cluster: usize, name: &str, votes: &[Vote]) {
+    pub fn write_votes(&mut self, cluster: usize, name: &str, votes: &[Vote]) {
         let votes = self.targets.iter().map(|(_, address, _)| address).zip(votes.iter().copied());
         let down = votes.clone().filter(|(_, vote)| *vote == Vote::Down);
         let lost = down.filter_map(|(address, _)| address.shared_socket()).collect();
