@@ -69,6 +69,14 @@ pub enum Defect {
     LostPacketFailsProbe,
     /// A target that is Down keeps its short probe timeout, so that it never returns if it has only become slow.
     SlowStaysDown,
+    /// The expiry of a wait ends no other wait, although no cluster of the order works.
+    WaitsEndAlone,
+    /// A wait that has ended together with another one counts as long as the ballots of others list it.
+    EndedWaitStillCounts,
+    /// A starting instance copies a wait for as long as a ballot says.
+    CopiedWaitUnlimited,
+    /// A starting instance has no opinion on waits, so that fewer voters can cause one.
+    StartingInstanceAbstains,
 }
 
 #[cfg(test)]

@@ -21,5 +21,5 @@ pub use probe::{
     default_probe_interval, may_be_probed,
 };
 pub use verdict::VoteTally;
-pub use waits::{SavedWait, WaitEffects, WaitTracker};
+pub use waits::{SavedWait, WaitEffects, WaitState, WaitTracker};
 pub use witnesses::{Voters, WitnessAdvice, WitnessBenefit};

@@ -46,10 +46,8 @@ pub(super) struct Overrides {
 impl Overrides {
     pub fn new(config: &Arc<Config>, instance: &Arc<str>, seed: u64) -> Overrides {
         let rules = shedding_rules(config);
-        let mut waits = WaitTracker::default();
-        waits.configure(config);
         Overrides {
-            waits,
+            waits: WaitTracker::new(config.clone()),
             hostnames: BalancerNameTracker::new(config, seed),
             target_users: TargetUsers::default(),
             directives: DirectiveTracker::new(rules.ttl),
@@ -83,7 +81,7 @@ impl Overrides {
         self.outdated_sets.clear();
 
         self.hostnames.reconfigure(config);
-        self.waits.configure(config);
+        self.waits.reconfigure(config.clone(), now);
         if old.resolvers != config.resolvers {
             self.hostnames.look_up_all(now);
         }
@@ -138,7 +136,7 @@ impl Overrides {
                 now,
             );
         }
-        let waits = self.update_waits(publisher.config(), index, key, backends, now);
+        let waits = self.update_waits(publisher, index, key, backends, now);
         let has_load = self.record_loads(publisher.config(), key, backends, now);
         // Most services shed nothing, and need no lookups for it. A host name also sheds for its backend Services.
         let may_shed = has_load || overridden.is_some() || key.as_host().is_some();

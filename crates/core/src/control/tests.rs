@@ -7,6 +7,7 @@ mod latency;
 mod metrics;
 mod sets;
 mod traffic;
+mod waits;
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

@@ -219,9 +219,9 @@ impl ZoneConfig {
         self.services.get(key).map_or(self.return_after, |service| service.return_after)
     }
 
-    /// Reports whether the zone or one of its services has a `returnAfter` above 0.
-    pub fn has_return_after(&self) -> bool {
-        !self.return_after.is_zero() || self.services.values().any(|service| !service.return_after.is_zero())
+    /// Returns the longest `returnAfter` of the zone and its services.
+    pub fn longest_return_after(&self) -> Duration {
+        self.services.values().map(|service| service.return_after).fold(self.return_after, Duration::max)
     }
 
     /// Returns the entries of `clients` of the zone and of its services.

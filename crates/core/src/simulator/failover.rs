@@ -1,6 +1,8 @@
 //! Failures as clients see them: each cluster has a region with clients, which ask every surviving instance in every
 //! answer mode. The first test checks the table in docs/voting.md.
 
+mod waits;
+
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -28,7 +30,8 @@ const STEP: Millis = 100;
 /// Time for which the answers must stay right after a failure. It is much longer than all timers.
 const OBSERVATION: Millis = 2 * MINUTE;
 
-const MAJORITY: InstanceSettings = InstanceSettings { decides_alone: false, interval: None, has_regions: true };
+const MAJORITY: InstanceSettings =
+    InstanceSettings { decides_alone: false, interval: None, has_regions: true, return_after: None };
 const LOCAL: InstanceSettings = InstanceSettings { decides_alone: true, ..MAJORITY };
 
 /// Description of a wrong answer or of a violated invariant.
@@ -269,6 +272,9 @@ fn documented_rows() -> Vec<(&'static str, Vec<(usize, &'static str)>)> {
 
 /// Checks one cell of the table, such as `removed after 3 s`.
 fn check_cell(row: &str, cell: &str, seed: u64, clusters: usize) -> Outcome {
+    if row == waits::FALSE_WAIT {
+        return waits::check_false_wait(cell, seed, clusters);
+    }
     let mut federation = cause(row, seed, clusters, MAJORITY)?;
     let (result, seconds) = cell.strip_suffix(" s").and_then(|cell| cell.split_once(" after ")).unwrap_or((cell, "0"));
     federation.run(seconds.parse::<Millis>().expect("a number of seconds") * SECOND)?;
@@ -290,7 +296,7 @@ fn each_row_of_the_documented_table_holds() {
 fn check_table(seeds: u64) {
     let mut failures = Vec::new();
     let rows = documented_rows();
-    assert_eq!(rows.len(), 16);
+    assert_eq!(rows.len(), 17);
     for (row, cells) in rows {
         for (clusters, cell) in cells.into_iter().filter(|(_, cell)| *cell != "–") {
             let failure = (1..=seeds).find_map(|seed| Some((seed, check_cell(row, cell, seed, clusters).err()?)));
@@ -307,7 +313,7 @@ fn instances_that_decide_alone_give_right_answers_after_the_same_events() {
 }
 
 fn check_table_without_votes(seeds: u64) {
-    for (row, cells) in documented_rows() {
+    for (row, cells) in documented_rows().into_iter().filter(|(row, _)| *row != waits::FALSE_WAIT) {
         // Only votes can correct probes that take another path than the clients.
         if row.contains("kube-proxy") || row.starts_with("A firewall starts") {
             continue;
@@ -562,7 +568,7 @@ fn a_day_with_delays_and_packet_loss(seed: u64) -> Outcome {
 type Scenario = fn(u64) -> Outcome;
 
 /// Scenarios by the defect that they find, with their numbers of seeds.
-const SCENARIOS: [(Defect, Scenario, u64); 26] = [
+const SCENARIOS: [(Defect, Scenario, u64); 30] = [
     (Defect::StaleBallotCounted, |seed| check_row("Two clusters disappear", 3, seed), SEEDS),
     (Defect::SuspectStaysInBand, |seed| check_row("A cluster disappears", 2, seed), SEEDS),
     (Defect::UpVotesDoNotProtect, broken_route, SEEDS),
@@ -589,6 +595,10 @@ const SCENARIOS: [(Defect, Scenario, u64); 26] = [
     (Defect::SlowStaysDown, rising_latency, SEEDS),
     (Defect::LateHandshakeFails, short_delays, SEEDS),
     (Defect::LostPacketFailsProbe, a_day_with_delays_and_packet_loss, 1),
+    (Defect::WaitsEndAlone, waits::common_outage, SEEDS),
+    (Defect::EndedWaitStillCounts, waits::partition, SEEDS),
+    (Defect::CopiedWaitUnlimited, |seed| check_row(waits::FALSE_WAIT, 2, seed), SEEDS),
+    (Defect::StartingInstanceAbstains, |seed| check_row(waits::FALSE_WAIT, 3, seed), SEEDS),
 ];
 
 #[test]

@@ -13,7 +13,7 @@ use crate::health::{HealthMonitor, SavedHealth};
 use crate::index::{ObjectKind, Update};
 use crate::model::health::{Ballot, ProbedAddress};
 use crate::model::{ClusterId, Health, Label, Moment};
-use crate::settings::{ClusterConfig, Config, HealthConfig, QuorumConfig, ZoneConfig};
+use crate::settings::{ClusterConfig, Config, HealthConfig, OrderEntry, QuorumConfig, ZoneConfig};
 use crate::table::{GeoMap, Publisher};
 
 /// Smallest offset of a clock. The time limits for unsynced clusters have then ended with every offset, so that
@@ -29,6 +29,8 @@ pub struct InstanceSettings {
     pub interval: Option<Duration>,
     /// True if each cluster has a region with clients, and there is a zone for each answer mode.
     pub has_regions: bool,
+    /// `returnAfter` of [`dns::ZONE`]. With it, the zone has an `order` with one group for each cluster.
+    pub return_after: Option<Duration>,
 }
 
 /// Signpost instance with its own clock.
@@ -96,6 +98,11 @@ fn config(plan: &FaultPlan, own: usize) -> Config {
         |n| ClusterConfig { vote_namespace: Some(namespace.clone()), ..ClusterConfig::named(label(n).as_str()) };
     let mut config = Config::with_clusters((0..plan.clusters).map(cluster).collect());
     config.zones.push(ZoneConfig::named(dns::ZONE));
+    if let Some(return_after) = plan.settings.return_after {
+        let groups = (0..plan.clusters).map(|n| (label(n), OrderEntry { group: n as u16, share: None }));
+        config.zones[0].order = Some(groups.collect());
+        config.zones[0].return_after = return_after;
+    }
     if plan.settings.has_regions {
         dns::add_regions(&mut config);
     }
@@ -205,6 +212,7 @@ impl Simulation {
                 self.check_verdict(instance, target, before)?;
             }
         }
-        self.check_answer(instance)
+        // With an order, the answer also depends on the waits. The scenarios check it.
+        if self.plan.settings.return_after.is_some() { Ok(()) } else { self.check_answer(instance) }
     }
 }

@@ -93,6 +93,11 @@ impl Census {
         }
     }
 
+    /// Reports whether most services of a cluster became unready at once, according to the index or the cluster's peer.
+    pub fn is_held(&self, cluster: ClusterId) -> bool {
+        self.clusters[cluster.index()].is_mass_unready
+    }
+
     /// Returns the number of names whose clusters meet a condition.
     pub fn count(&self, condition: impl Fn(&NameStandings) -> bool) -> usize {
         let mut standings = NameStandings::default();

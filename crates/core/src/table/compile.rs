@@ -114,51 +114,6 @@ impl BackendRules<'_> {
         Some(selected)
     }
 
-    /// Returns the place of a backend in `order`. Its priority splits the group of the order.
-    fn place(&self, backend: &ClusterBackend, order: Option<&TrafficOrder>) -> Place {
-        const PRIORITIES: u16 = AnnotationOverrides::MAX_PRIORITY as u16 + 1;
-        /// Weight of the share 1. Annotations and load reduce it, so it is as high as 16 bits allow.
-        const SHARE_UNIT: u16 = u16::MAX / TrafficOrder::MAX_SHARE;
-        let cluster = &self.clusters[backend.cluster.index()];
-        let is_fixed = cluster.source.has_addresses();
-        let entry = match order {
-            Some(order) => order.entry(&cluster.name),
-            // A cluster with `addresses` only gets traffic if an order lists it.
-            None if is_fixed => None,
-            None => Some(OrderEntry::default()),
-        };
-        let priority = backend.overrides.priority.unwrap_or(0).min(AnnotationOverrides::MAX_PRIORITY);
-        let share = entry.and_then(|entry| entry.share);
-        let weight = match share {
-            // A cluster with the weight 0 stays drained, whatever its share.
-            Some(share) if cluster.weight > 0 => share * SHARE_UNIT,
-            Some(_) | None => cluster.weight,
-        };
-
-        let mut flags = 0;
-        if share.is_some() {
-            flags |= routing_flag::SHARE;
-        }
-        if is_fixed {
-            flags |= routing_flag::FIXED;
-            if order.zip(entry).is_some_and(|(order, entry)| self.is_last_resort(order, entry.group)) {
-                flags |= routing_flag::LAST_RESORT;
-            }
-        }
-        Place {
-            weight: backend.overrides.backend_weight(weight),
-            group: entry.map_or(UNLISTED, |entry| entry.group * PRIORITIES + u16::from(priority)),
-            flags,
-        }
-    }
-
-    /// Reports whether `group` is the last of several in `order`, and has only clusters with `addresses`.
-    fn is_last_resort(&self, order: &TrafficOrder, group: u16) -> bool {
-        let mut members =
-            self.clusters.iter().filter(|cluster| order.entry(&cluster.name).is_some_and(|entry| entry.group == group));
-        order.ends_with(group) && members.all(|cluster| cluster.source.has_addresses())
-    }
-
     /// Appends the candidates of a backend. `parts` describe it for internal clients; others get the addresses `external`.
     fn push_for_clients(
         &self,
@@ -204,6 +159,63 @@ impl BackendRules<'_> {
         }
         judged
     }
+}
+
+/// Returns the place of a backend in `order`. Its priority splits the group of the order.
+fn place(backend: &ClusterBackend, order: Option<&TrafficOrder>, clusters: &[ClusterConfig]) -> Place {
+    const PRIORITIES: u16 = AnnotationOverrides::MAX_PRIORITY as u16 + 1;
+    /// Weight of the share 1. Annotations and load reduce it, so it is as high as 16 bits allow.
+    const SHARE_UNIT: u16 = u16::MAX / TrafficOrder::MAX_SHARE;
+    let cluster = &clusters[backend.cluster.index()];
+    let is_fixed = cluster.source.has_addresses();
+    let entry = match order {
+        Some(order) => order.entry(&cluster.name),
+        // A cluster with `addresses` only gets traffic if an order lists it.
+        None if is_fixed => None,
+        None => Some(OrderEntry::default()),
+    };
+    let priority = backend.overrides.priority.unwrap_or(0).min(AnnotationOverrides::MAX_PRIORITY);
+    let share = entry.and_then(|entry| entry.share);
+    let weight = match share {
+        // A cluster with the weight 0 stays drained, whatever its share.
+        Some(share) if cluster.weight > 0 => share * SHARE_UNIT,
+        Some(_) | None => cluster.weight,
+    };
+
+    let mut flags = 0;
+    if share.is_some() {
+        flags |= routing_flag::SHARE;
+    }
+    if is_fixed {
+        flags |= routing_flag::FIXED;
+        if order.zip(entry).is_some_and(|(order, entry)| is_last_resort(order, entry.group, clusters)) {
+            flags |= routing_flag::LAST_RESORT;
+        }
+    }
+    Place {
+        weight: backend.overrides.backend_weight(weight),
+        group: entry.map_or(UNLISTED, |entry| entry.group * PRIORITIES + u16::from(priority)),
+        flags,
+    }
+}
+
+/// Reports whether `group` is the last of several in `order`, and has only clusters with `addresses`.
+fn is_last_resort(order: &TrafficOrder, group: u16, clusters: &[ClusterConfig]) -> bool {
+    let mut members =
+        clusters.iter().filter(|cluster| order.entry(&cluster.name).is_some_and(|entry| entry.group == group));
+    order.ends_with(group) && members.all(|cluster| cluster.source.has_addresses())
+}
+
+/// Adds the facts that follow from the place of a backend in `order`. Returns `None` if the order does not list it.
+pub fn facts_in_order(
+    facts: Facts,
+    backend: &ClusterBackend,
+    order: Option<&TrafficOrder>,
+    clusters: &[ClusterConfig],
+) -> Option<Facts> {
+    let Place { weight, group, flags } = place(backend, order, clusters);
+    let is_drained = facts.is_drained || weight == 0;
+    (group != UNLISTED).then_some(Facts { is_drained, is_last_resort: flags & routing_flag::LAST_RESORT != 0, ..facts })
 }
 
 impl Compiler {
@@ -390,11 +402,11 @@ impl Compiler {
         let judged = rules.judge(backend, internal, &aliases);
 
         let other_places: Vec<Place> =
-            rules.client_rules.iter().map(|rule| rules.place(backend, Some(&rule.order))).collect();
+            rules.client_rules.iter().map(|rule| place(backend, Some(&rule.order), rules.clusters)).collect();
         let parts = CandidateParts {
             cluster: backend.cluster,
             clients,
-            place: rules.place(backend, rules.order),
+            place: place(backend, rules.order, rules.clusters),
             other_places: &other_places,
             drain_share: backend.drain_share,
             flags,

@@ -49,7 +49,7 @@ pub use census::{Census, ReplaceableNames, ServingChange};
 pub use challenges::{CHALLENGE_LABEL, ChallengePublisher, Challenges};
 pub(crate) use cluster_state::ClusterState;
 pub use cluster_state::MAX_SURVIVING_SERVICES;
-pub use compile::RuntimeOverrides;
+pub use compile::{RuntimeOverrides, facts_in_order};
 pub use entry::ServiceEntry;
 pub use exports::{is_exported_to, missing_export};
 use foldhash::fast::FixedState;

@@ -1,4 +1,8 @@
+use std::num::NonZeroU8;
+
 use super::*;
+use crate::model::ClusterId;
+use crate::settings::{ClusterConfig, HealthConfig, ProbeThresholds, QuorumConfig};
 use crate::test_support::{key, label};
 
 const RETURN_AFTER: Duration = Duration::from_secs(600);
@@ -9,6 +13,17 @@ fn at(seconds: u64) -> Moment {
 
 fn web() -> FederatedKey {
     key("n", "web")
+}
+
+/// Returns the configuration of the instance in the cluster `own`. The cluster `primary` does not vote.
+fn config(own: usize, return_after: Duration) -> Arc<Config> {
+    let voter = |n| ClusterConfig { vote_namespace: Some(label("signpost")), ..ClusterConfig::named(&format!("c{n}")) };
+    let mut config = Config::with_clusters((0..4).map(voter).chain([ClusterConfig::named("primary")]).collect());
+    let thresholds = ProbeThresholds { fall: NonZeroU8::MIN, rise: NonZeroU8::MIN };
+    config.health = Some(HealthConfig { interval: None, timeout: None, thresholds, quorum: QuorumConfig::Majority });
+    config.own_cluster = Some(ClusterId(own as u16));
+    config.zones.push(ZoneConfig { return_after, ..ZoneConfig::named("z.example") });
+    Arc::new(config)
 }
 
 /// Instances that exchange their ballots each second. The cluster `primary` is the one that fails.
@@ -26,7 +41,7 @@ impl Instances {
     }
 
     fn start(n: usize) -> WaitTracker {
-        WaitTracker { is_enabled: true, own_cluster: Some(label(&format!("c{n}"))), ..WaitTracker::default() }
+        WaitTracker::new(config(n, RETURN_AFTER))
     }
 
     fn run(&mut self, seconds: u64) {
@@ -34,11 +49,11 @@ impl Instances {
             self.second += 1;
             let now = at(self.second);
             self.trackers.iter_mut().for_each(|tracker| tracker.tick(now));
-            let ballot = |tracker: &WaitTracker| Some((tracker.own_cluster.clone()?, tracker.for_ballot(now)?));
-            let ballots: Vec<_> = self.trackers.iter().filter_map(ballot).collect();
-            for tracker in &mut self.trackers {
-                let own = tracker.own_cluster.clone();
-                let others = ballots.iter().filter(|(cluster, _)| Some(cluster) != own.as_ref());
+            let ballot =
+                |(n, tracker): (usize, &WaitTracker)| (label(&format!("c{n}")), tracker.for_ballot(now).unwrap());
+            let ballots: Vec<_> = self.trackers.iter().enumerate().map(ballot).collect();
+            for (tracker, (own, _)) in self.trackers.iter_mut().zip(&ballots) {
+                let others = ballots.iter().filter(|(cluster, _)| cluster != own);
                 tracker.set_ballots(others.map(|(cluster, waits)| (cluster, &waits[..], now)), now);
             }
         }
@@ -91,7 +106,7 @@ fn another_failure_starts_the_wait_again() {
 #[test]
 fn a_wait_outlasts_the_replacement_of_all_instances_but_is_not_extended() {
     let mut instances = Instances::new(3);
-    instances.fail_briefly(&[0, 1]);
+    instances.fail_briefly(&[0, 1, 2]);
     for n in [0, 1, 2, 0, 1] {
         instances.trackers[n] = Instances::start(n);
         for _ in 0..20 {
@@ -104,12 +119,97 @@ fn a_wait_outlasts_the_replacement_of_all_instances_but_is_not_extended() {
 }
 
 #[test]
-fn a_starting_instance_does_not_copy_the_wait_of_a_minority() {
-    let mut instances = Instances::new(4);
-    instances.fail_briefly(&[0]);
-    instances.trackers[1] = Instances::start(1);
-    instances.run(20);
-    assert_eq!(instances.counts(), [false; 4]);
+fn one_voter_of_three_causes_no_wait_while_the_others_start() {
+    for starting in [&[1][..], &[1, 2]] {
+        let mut instances = Instances::new(3);
+        instances.fail_briefly(&[0]);
+        instances.run(5);
+        for n in starting {
+            instances.trackers[*n] = Instances::start(*n);
+        }
+        for _ in 0..20 {
+            instances.run(1);
+            assert_eq!(instances.counts(), [false; 3], "after the start of {starting:?}");
+        }
+    }
+}
+
+#[test]
+fn waits_from_ballots_snapshots_and_earlier_configurations_are_limited() {
+    const YEAR: u32 = 365 * 86_400;
+    let primary = label("primary");
+    for name in [Some(web()), None] {
+        let mut copying = Instances::start(0);
+        let listed = ["primary", "unknown"].map(|cluster| ListedWait {
+            cluster: label(cluster),
+            name: name.clone(),
+            seconds: YEAR,
+        });
+        copying.set_ballots([(&label("c1"), &listed[..], at(0))].into_iter(), at(0));
+        assert_eq!(copying.remaining(&primary, &web(), at(0)), Some(RETURN_AFTER));
+        copying.tick(at(4));
+
+        let mut restoring = Instances::start(0);
+        let saved = SavedWait { name: name.clone(), ends: Timestamp::from_second(YEAR.into()).ok() };
+        restoring.restore(&primary, vec![saved], at(4), Timestamp::UNIX_EPOCH);
+
+        for mut tracker in [copying, restoring] {
+            let expected = |seconds| Some(vec![ListedWait { cluster: primary.clone(), name: name.clone(), seconds }]);
+            assert_eq!(tracker.for_ballot(at(4)), expected(600));
+            tracker.reconfigure(config(0, Duration::from_secs(10)), at(4));
+            assert_eq!(tracker.for_ballot(at(4)), expected(10));
+        }
+    }
+}
+
+#[test]
+fn a_wait_expires_once_in_each_instance_unless_only_a_minority_has_listed_it() {
+    for (witnesses, expected) in [(&[0][..], [0; 3]), (&[0, 1], [1; 3])] {
+        let mut instances = Instances::new(3);
+        instances.fail_briefly(witnesses);
+        let mut expiries = [0; 3];
+        for _ in 0..620 {
+            instances.run(1);
+            for (tracker, count) in instances.trackers.iter_mut().zip(&mut expiries) {
+                let state = tracker.observe(&label("primary"), &web(), false, RETURN_AFTER, at(instances.second));
+                *count += usize::from(state == WaitState::Expired);
+            }
+        }
+        assert_eq!(expiries, expected, "{witnesses:?}");
+    }
+}
+
+#[test]
+fn an_instance_that_ends_a_wait_alone_follows_the_others_again() {
+    let mut instances = Instances::new(3);
+    instances.fail_briefly(&[0, 1, 2]);
+    instances.trackers[0].end(&label("primary"), &web(), at(instances.second));
+    instances.run(10);
+    assert_eq!(instances.counts(), [false, true, true]);
+    instances.run(1);
+    assert_eq!(instances.counts(), [true; 3]);
+}
+
+#[test]
+fn a_name_leaves_the_wait_of_its_whole_cluster_until_it_fails_again() {
+    let mut instances = Instances::new(2);
+    let primary = label("primary");
+    let saved = SavedWait { name: None, ends: Timestamp::from_second(600).ok() };
+    instances.trackers[0].restore(&primary, vec![saved], at(instances.second), Timestamp::UNIX_EPOCH);
+    instances.run(1);
+    assert_eq!(instances.counts(), [true; 2]);
+    for tracker in &mut instances.trackers {
+        tracker.end(&primary, &web(), at(instances.second));
+    }
+    instances.run(500);
+    assert_eq!(instances.counts(), [false; 2]);
+    assert!(instances.trackers.iter().all(|tracker| tracker.counts(
+        &primary,
+        &key("n", "other"),
+        at(instances.second)
+    )));
+    instances.fail_briefly(&[0, 1]);
+    assert_eq!(instances.counts(), [true; 2]);
 }
 
 #[test]
@@ -148,7 +248,10 @@ fn a_snapshot_keeps_failures_and_the_ends_of_waits() {
     for (downtime, remaining) in [(100, Some(Duration::from_secs(500))), (601, None)] {
         let mut tracker = Instances::start(0);
         tracker.restore(&primary, saved.clone(), at(0), Timestamp::from_second(downtime).unwrap());
-        [web(), other.clone()].iter().for_each(|name| tracker.observe(&primary, name, false, RETURN_AFTER, at(0)));
+        for name in [&web(), &other] {
+            tracker.observe(&primary, name, false, RETURN_AFTER, at(0));
+        }
+        tracker.tick(at(0));
         assert_eq!(
             [&web(), &other].map(|name| tracker.remaining(&primary, name, at(0))),
             [remaining, Some(RETURN_AFTER)]
