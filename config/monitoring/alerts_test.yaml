@@ -159,11 +159,11 @@ tests:
       - eval_time: 11m
         alertname: SignpostConfigDiffers
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a, cluster: tokyo}
+          - exp_labels: {severity: warning, cluster: tokyo}
             exp_annotations:
-              summary: a and an instance in tokyo have different settings for the traffic.
+              summary: 1 of the instances have other settings for the traffic than an instance in tokyo.
               runbook: docs/operations.md#signpostconfigdiffers
-      - {eval_time: 16m, alertname: SignpostConfigDiffers, exp_alerts: []}
+      - {eval_time: 18m, alertname: SignpostConfigDiffers, exp_alerts: []}
   - name: one instance misses the first stage of a rollover, because its file is invalid
     interval: 1m
     input_series:

@@ -167,11 +167,12 @@ groups:
           summary: "{{ $value }} of the instances count no voter in {{ $labels.cluster }}. The cluster's vote counts as not down."
           runbook: docs/operations.md#signpostvotermissing
       - alert: SignpostConfigDiffers
-        expr: signpost_health_voter_config_differs == 1
+        expr: count by (cluster) (signpost_health_voter_config_differs == 1)
         for: 10m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} and an instance in {{ $labels.cluster }} have different settings for the traffic."
+          summary: "{{ $value }} of the instances have other settings for the traffic than an instance in {{ $labels.cluster }}."
           runbook: docs/operations.md#signpostconfigdiffers
       - alert: SignpostObjectsSkipped
         # Each new process counts the known objects again in its first list. `increase` would take that for new ones.

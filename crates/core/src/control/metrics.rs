@@ -10,9 +10,6 @@ use crate::metrics::Scrape;
 use crate::model::{Category, Moment};
 use crate::table::Trouble;
 
-/// Maximum number of names with a series of their own, for each [`Trouble`].
-const MAX_NAME_SERIES: usize = 100;
-
 /// Adds the current metrics of `control`, the server's central state, to a Prometheus scrape.
 pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
     let help = "Number of DNS names that are served for services and namespaces.";
@@ -72,21 +69,21 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
 /// Adds a series for each name that is down or on its last cluster. The newest ones have priority, so that idle names
 /// cannot hide an outage.
 fn write_troubled_names(control: &Control, scrape: &mut Scrape) {
-    for trouble in [Trouble::Down, Trouble::OnLastCluster] {
+    for trouble in Trouble::ALL {
         let (state, metric, help) = match trouble {
             Trouble::Down => ("down", "signpost_name_down", "1 for a name without a working cluster."),
             Trouble::OnLastCluster => {
                 ("on_last_cluster", "signpost_name_on_last_cluster", "1 for a name with only one working cluster left.")
             }
         };
-        let names = control.publisher.newest_names(trouble, MAX_NAME_SERIES);
+        let names = control.publisher.newest_names(trouble, Trouble::MAX_ALERTS);
         for name in &names {
             scrape.gauge(metric, help, &[("name", &name.to_string())], 1_u64);
         }
 
         // The census counts a Service once for each zone, so it can exceed a complete list.
         let count = control.publisher.census().count(|name| trouble.applies_to(name));
-        let omitted = if names.len() < MAX_NAME_SERIES { 0 } else { count.saturating_sub(names.len()) };
+        let omitted = if names.len() < Trouble::MAX_ALERTS { 0 } else { count.saturating_sub(names.len()) };
         let help = "Names that have no series of their own, because too many are in their state.";
         scrape.gauge("signpost_name_series_omitted", help, &[("state", state)], omitted);
     }
