@@ -5,16 +5,17 @@
 
 mod client;
 pub mod directives;
+pub mod drain_impact;
 pub mod dump;
 pub mod explain;
 pub mod history;
-pub mod ladder;
 mod message;
 pub mod names;
 pub mod notes;
 pub mod outline;
 pub mod rate_limit;
 pub mod reloads;
+mod service_view;
 pub mod services;
 pub mod status;
 pub mod traffic;

@@ -14,7 +14,7 @@ use super::failure::describe_rollout;
 use super::target::nearest_names;
 use crate::admin::client::Server;
 use crate::report::directives::{ClusterDirectives, DirectiveStatus, DirectivesRequest};
-use crate::report::ladder::DrainImpact;
+use crate::report::drain_impact::DrainImpact;
 use crate::source::directive::{DirectiveData, start};
 use crate::source::directive_namespace;
 

@@ -18,7 +18,7 @@ use signpost_core::settings::{Config, Schema};
 use signpost_core::table::IngressAddresses;
 use strum::{EnumString, VariantNames};
 
-use super::ladder::explain_key;
+use super::service_view::explain_key;
 use super::{Inspector, InspectorClient, SERVICES_PER_REQUEST, notes, percent};
 
 /// Maximum length of one page of services.
@@ -344,8 +344,7 @@ fn summaries(state: &Inspector<'_>, keys: &[FederatedKey]) -> Vec<ServiceSummary
 fn summarize(state: &Inspector<'_>, key: &FederatedKey, service: Option<&FederatedService>) -> Option<ServiceSummary> {
     let backends = service.map(|service| state.control.backends_in_view(service.clone(), false)).unwrap_or_default();
     let notes = notes::of_service(state, key, &backends, None);
-    let candidates =
-        explain_key(state, key, 0).into_iter().next().map(|service| service.candidates).unwrap_or_default();
+    let candidates = explain_key(state, key).into_iter().next().map(|service| service.candidates).unwrap_or_default();
 
     let mut clusters = Vec::new();
     for backend in &backends {

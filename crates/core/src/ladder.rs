@@ -57,7 +57,7 @@ pub enum Cause {
     Waiting,
     BelowMinimum,
     Lost,
-    LastResort,
+    MaintenancePage,
     Held,
     Drained,
     FalseCondition,
@@ -81,7 +81,7 @@ pub struct Facts {
     /// True if most services of the cluster became unready at once, so that their earlier readiness is kept.
     pub is_held: bool,
     /// True for a maintenance page: a cluster in a last group of only `addresses`.
-    pub is_last_resort: bool,
+    pub is_maintenance_page: bool,
     /// True if a directive, a weight or a share of 0 drains the cluster.
     pub is_drained: bool,
     /// Results for the [best](Probes::preference) address of each family; `None`: the cluster has no such address.
@@ -181,12 +181,12 @@ impl Facts {
 
         // A false condition in all clusters must not hide that one of them has another fault.
         let has_other_fault = Facts { has_false_condition: false, is_drained: false, ..*self }.cause(probes).is_some();
-        let comes_last = self.is_last_resort || (self.has_false_condition && has_other_fault);
+        let comes_last = self.is_maintenance_page || (self.has_false_condition && has_other_fault);
         let rank = Rank::new(tier, self.is_drained, comes_last && tier <= Tier::Degraded);
 
         // Held and suspect addresses may well work, so clients that try all addresses get them last.
         let is_wanted = self.is_ready() && !self.is_drained;
-        let gives_way = self.is_below_minimum || self.is_waiting || self.is_last_resort || probes.is_lost;
+        let gives_way = self.is_below_minimum || self.is_waiting || self.is_maintenance_page || probes.is_lost;
         let is_available = is_wanted && !gives_way && probes.health != Health::Down;
         let is_spare = is_available || (is_wanted && probes.health == Health::Suspect);
         let spare_up_to = if is_spare { Rank::LAST_THAT_SERVES } else { Rank::BEFORE_ALL };
@@ -201,7 +201,7 @@ impl Facts {
             Facts { has_false_condition: true, .. } => Some(Cause::FalseCondition),
             Facts { is_drained: true, .. } => Some(Cause::Drained),
             Facts { is_held: true, .. } => Some(Cause::Held),
-            Facts { is_last_resort: true, .. } => Some(Cause::LastResort),
+            Facts { is_maintenance_page: true, .. } => Some(Cause::MaintenancePage),
             _ if probes.is_lost => Some(Cause::Lost),
             Facts { is_below_minimum: true, .. } => Some(Cause::BelowMinimum),
             Facts { is_waiting: true, .. } => Some(Cause::Waiting),

@@ -332,7 +332,7 @@ impl OmissionTexts {
             let note = known.and_then(|known| known.note(cluster, &[Category::NoAddress, Category::NotReady]));
             note.unwrap_or_else(|| "no address".to_owned())
         };
-        let reserve = if candidate.is_last_resort {
+        let reserve = if candidate.is_maintenance_page {
             Some("last group of fixed addresses".to_owned())
         } else {
             known.and_then(|known| known.reserve_reason(cluster))

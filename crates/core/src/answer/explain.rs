@@ -33,7 +33,7 @@ pub struct CandidateExplanation {
     /// True if most services of the cluster became unready at once. Answers then list the cluster behind all others.
     pub mass_unready: bool,
     /// True if the cluster is in a last group of only `addresses`.
-    pub is_last_resort: bool,
+    pub is_maintenance_page: bool,
     pub distance: DistanceRank,
     pub role: CandidateRole,
     /// Addresses, weight and health for this client, or `None` if the candidate does not exist in its view.
@@ -173,7 +173,7 @@ pub fn explain_service(
             weight: candidate.weight(),
             shedding: candidate.shedding().combine(cluster_state.shedding()),
             mass_unready: cluster_state.is_mass_unready(),
-            is_last_resort: candidate.is_last_resort(),
+            is_maintenance_page: candidate.is_maintenance_page(),
             distance: client_context.proximities()[cluster.index()].distance,
             view: visible.ok().map(|visible| CandidateView::new(entry, visible)),
         });

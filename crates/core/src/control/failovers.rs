@@ -258,7 +258,7 @@ impl Control {
             (Cause::Waiting | Cause::Lost, true) => self.forced_up_cause(cluster, subject),
             (Cause::MissingPods | Cause::FalseCondition | Cause::BelowMinimum, true)
             | (Cause::Waiting, false)
-            | (Cause::LastResort | Cause::Held | Cause::NoAddress | Cause::Absent, _) => None,
+            | (Cause::MaintenancePage | Cause::Held | Cause::NoAddress | Cause::Absent, _) => None,
         }
     }
 
@@ -323,7 +323,7 @@ fn directive_cause(verb: &str, directive: &Directive) -> String {
 /// Returns a text that fits all changes with the direction and the cause of `change`.
 fn general_cause(change: &ServingChange) -> &'static str {
     let (failure, recovery) = match change.cause {
-        None | Some(Cause::LastResort) => ("priorities have changed", "priorities have changed"),
+        None | Some(Cause::MaintenancePage) => ("priorities have changed", "priorities have changed"),
         Some(Cause::Waiting) => ("waiting for returnAfter", "no longer in reserve"),
         Some(Cause::BelowMinimum) => ("too few ready pods", "no longer in reserve"),
         Some(Cause::Lost) => ("no other cluster reaches its load balancer", "its load balancer is no longer lost"),

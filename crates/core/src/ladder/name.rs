@@ -56,18 +56,18 @@ struct RankedMember {
 }
 
 impl RankedMember {
-    fn is_page(&self) -> bool {
-        self.member.facts.is_last_resort
+    fn is_maintenance_page(&self) -> bool {
+        self.member.facts.is_maintenance_page
     }
 
     /// Reports whether the application could take requests in this cluster, whether it gets some or not.
     fn can_serve(&self) -> bool {
-        self.standing.step().can_serve() && !self.is_page()
+        self.standing.step().can_serve() && !self.is_maintenance_page()
     }
 
     /// Reports whether the application takes requests in this cluster now.
     fn serves(&self) -> bool {
-        self.gets_traffic && !self.is_page()
+        self.gets_traffic && !self.is_maintenance_page()
     }
 
     /// Returns the key by which the members of an order compete for the traffic. The lowest one wins.
@@ -94,14 +94,14 @@ impl NameStandings {
 
     /// Returns the members of each order in which a cluster has the name. A maintenance page alone does not count.
     fn orders(&self) -> impl Iterator<Item = &[RankedMember]> {
-        self.ranked.chunk_by(is_same_order).filter(|order| !order.iter().all(RankedMember::is_page))
+        self.ranked.chunk_by(is_same_order).filter(|order| !order.iter().all(RankedMember::is_maintenance_page))
     }
 
     /// Returns the worst state among the orders, or `None` if no order lists a cluster that has the name.
     pub fn state(&self) -> Option<NameState> {
         match self.orders().map(state_of_order).min() {
             // No cluster has the name any more, so all its clients get the maintenance page.
-            None if self.ranked.iter().any(RankedMember::is_page) => Some(NameState::Down),
+            None if self.ranked.iter().any(RankedMember::is_maintenance_page) => Some(NameState::Down),
             state => state,
         }
     }
@@ -114,7 +114,7 @@ impl NameStandings {
     /// Reports whether the name is not down, but only one of the several clusters of an order could serve it.
     pub fn is_on_last_cluster(&self) -> bool {
         let has_last_cluster = self.orders().any(|order| {
-            order.iter().filter(|ranked| !ranked.is_page()).count() > 1
+            order.iter().filter(|ranked| !ranked.is_maintenance_page()).count() > 1
                 && order.iter().filter(|ranked| ranked.can_serve()).count() == 1
         });
         has_last_cluster && self.state() != Some(NameState::Down)
@@ -156,7 +156,7 @@ impl NameStandings {
 
     /// Returns the members without the maintenance pages.
     pub fn clusters(&self) -> impl Iterator<Item = &Member> {
-        self.ranked.iter().filter(|ranked| !ranked.is_page()).map(|ranked| &ranked.member)
+        self.ranked.iter().filter(|ranked| !ranked.is_maintenance_page()).map(|ranked| &ranked.member)
     }
 
     /// Returns the clusters and maintenance pages that get traffic and can serve it.
@@ -173,7 +173,7 @@ impl NameStandings {
         let key = (order, cluster);
         let index =
             self.ranked.binary_search_by_key(&key, |ranked| (ranked.member.order.into(), ranked.member.cluster));
-        Some(&self.ranked[index.ok()?]).filter(|ranked| !ranked.is_page())
+        Some(&self.ranked[index.ok()?]).filter(|ranked| !ranked.is_maintenance_page())
     }
 }
 

@@ -16,7 +16,7 @@ fn facts(text: &str) -> Facts {
         is_below_minimum: has("few"),
         is_waiting: has("waiting"),
         is_held: has("held"),
-        is_last_resort: has("page"),
+        is_maintenance_page: has("page"),
         is_drained: has("drained"),
         ipv4: (ipv4 != "none").then(|| probes(ipv4)),
         ipv6: families.next().map(probes),

@@ -77,7 +77,7 @@ impl CandidateState {
             Some(Cause::Drained) => Omission::Drained,
             Some(Cause::Held) => Omission::MassUnready,
             Some(Cause::Lost) => Omission::Lost,
-            Some(Cause::LastResort | Cause::BelowMinimum | Cause::Waiting) => Omission::Reserve,
+            Some(Cause::MaintenancePage | Cause::BelowMinimum | Cause::Waiting) => Omission::Reserve,
             Some(Cause::NoAddress | Cause::Absent) => Omission::NoAddress,
             None => Omission::Standby,
         }

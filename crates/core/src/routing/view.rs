@@ -199,7 +199,7 @@ impl<'a> ServiceView<'a> {
     /// Reports whether only a maintenance page has the name, while the cluster that serves it may be one that is not synced.
     fn awaits_other_clusters(&self) -> bool {
         self.table.has_unsynced_clusters()
-            && self.entry.candidates_for(self.selectors).all(CandidateEntry::is_last_resort)
+            && self.entry.candidates_for(self.selectors).all(CandidateEntry::is_maintenance_page)
     }
 
     #[inline(always)]

@@ -192,7 +192,7 @@ impl StoredName {
         for order in 0..self.order_count {
             let listed = entry.candidates_in_order(order).filter(is_listed_backend);
             let has_load_balancer =
-                listed.clone().any(|candidate| candidate.has(flag::EXPOSED) && !candidate.is_last_resort());
+                listed.clone().any(|candidate| candidate.has(flag::EXPOSED) && !candidate.is_maintenance_page());
             for candidate in listed.filter(|candidate| candidate.has(flag::EXPOSED) || !has_load_balancer) {
                 let facts = if candidate.has(flag::EXPOSED) { candidate.facts() } else { candidate.facts_inside() };
                 self.add(Member { order: order as u8, cluster: candidate.cluster(), group: candidate.group(), facts });
@@ -291,7 +291,7 @@ impl ServingChange {
             if serves != Some(!self.is_standby) {
                 continue;
             }
-            if destination.facts.is_last_resort {
+            if destination.facts.is_maintenance_page {
                 self.maintenance_page = Some(destination.cluster);
             } else {
                 self.destinations.push(destination.cluster);

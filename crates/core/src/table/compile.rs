@@ -188,8 +188,8 @@ fn place(backend: &ClusterBackend, order: Option<&TrafficOrder>, clusters: &[Clu
     }
     if is_fixed {
         flags |= routing_flag::FIXED;
-        if order.zip(entry).is_some_and(|(order, entry)| is_last_resort(order, entry.group, clusters)) {
-            flags |= routing_flag::LAST_RESORT;
+        if order.zip(entry).is_some_and(|(order, entry)| is_maintenance_page(order, entry.group, clusters)) {
+            flags |= routing_flag::MAINTENANCE_PAGE;
         }
     }
     Place {
@@ -200,7 +200,7 @@ fn place(backend: &ClusterBackend, order: Option<&TrafficOrder>, clusters: &[Clu
 }
 
 /// Reports whether `group` is the last of several in `order`, and has only clusters with `addresses`.
-fn is_last_resort(order: &TrafficOrder, group: u16, clusters: &[ClusterConfig]) -> bool {
+fn is_maintenance_page(order: &TrafficOrder, group: u16, clusters: &[ClusterConfig]) -> bool {
     let mut members =
         clusters.iter().filter(|cluster| order.entry(&cluster.name).is_some_and(|entry| entry.group == group));
     order.ends_with(group) && members.all(|cluster| cluster.source.has_addresses())
@@ -215,7 +215,11 @@ pub fn facts_in_order(
 ) -> Option<Facts> {
     let Place { weight, group, flags } = place(backend, order, clusters);
     let is_drained = facts.is_drained || weight == 0;
-    (group != UNLISTED).then_some(Facts { is_drained, is_last_resort: flags & routing_flag::LAST_RESORT != 0, ..facts })
+    (group != UNLISTED).then_some(Facts {
+        is_drained,
+        is_maintenance_page: flags & routing_flag::MAINTENANCE_PAGE != 0,
+        ..facts
+    })
 }
 
 impl Compiler {

@@ -65,7 +65,7 @@ pub(crate) mod routing_flag {
     /// Flag of a cluster with `addresses`.
     pub const FIXED: u8 = 1 << 2;
     /// Flag of a cluster in a last group of only `addresses`. It is in reserve at best.
-    pub const LAST_RESORT: u8 = 1 << 3;
+    pub const MAINTENANCE_PAGE: u8 = 1 << 3;
     /// Flag of the first candidate if the entry ends with client rules.
     pub const CLIENT_RULES: u8 = 1 << 4;
 }
@@ -201,7 +201,7 @@ impl CandidateEntry {
         let families = if has_aliases { PerFamily { ipv4: true, ipv6: true } } else { self.ingress_families() };
         Facts {
             is_drained: self.weight() == 0,
-            is_last_resort: self.is_last_resort(),
+            is_maintenance_page: self.is_maintenance_page(),
             ..self.stored_facts().decode(families)
         }
     }
@@ -225,7 +225,7 @@ impl CandidateEntry {
     /// Reports whether all [facts](CandidateEntry::facts) have their defaults, so that the ladder need not be asked.
     #[inline]
     pub fn has_no_fault(self) -> bool {
-        self.stored_facts() == StoredFacts::NO_FAULT && self.weight() > 0 && !self.is_last_resort()
+        self.stored_facts() == StoredFacts::NO_FAULT && self.weight() > 0 && !self.is_maintenance_page()
     }
 
     /// Returns the same as [`Facts::is_ready`].
@@ -235,8 +235,8 @@ impl CandidateEntry {
     }
 
     #[inline]
-    pub fn is_last_resort(self) -> bool {
-        self.has_routing_flag(routing_flag::LAST_RESORT)
+    pub fn is_maintenance_page(self) -> bool {
+        self.has_routing_flag(routing_flag::MAINTENANCE_PAGE)
     }
 
     /// Returns the number of the candidate's group, or [`UNLISTED`]. Lower numbers get the traffic first.

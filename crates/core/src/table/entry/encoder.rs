@@ -269,7 +269,7 @@ impl Encoder {
         let has_groups = has_client_rules
             || entry.candidates().any(|candidate| {
                 Some(candidate.group()) != first_group
-                    || candidate.has_routing_flag(routing_flag::SHARE | routing_flag::LAST_RESORT)
+                    || candidate.has_routing_flag(routing_flag::SHARE | routing_flag::MAINTENANCE_PAGE)
             });
 
         let routing_flags_at = entry.candidates_at() + ROUTING_FLAGS_AT;

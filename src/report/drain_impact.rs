@@ -1,16 +1,11 @@
 //! Names that a drain would leave without a working cluster.
 
-use std::net::{IpAddr, Ipv4Addr};
-
 use serde::{Deserialize, Serialize};
-use signpost_core::answer::{ServiceExplanation, explain_service};
-use signpost_core::dns::names::Name;
-use signpost_core::dns::wire::Question;
-use signpost_core::location::Selectors;
-use signpost_core::model::{ClusterId, FederatedKey, View, sorted_unique};
-use signpost_core::table::{ClientAddress, ClientContext, PinnedTable};
+use signpost_core::answer::ServiceExplanation;
+use signpost_core::model::{ClusterId, FederatedKey, sorted_unique};
 
 use super::directives::{DirectivesRequest, hosts_with_only_backend};
+use super::service_view::explain_key;
 use super::services::{ServiceScope, service_keys};
 use super::{Inspector, InspectorClient, SERVICES_PER_REQUEST};
 
@@ -49,7 +44,7 @@ fn depends_on(state: &Inspector<'_>, key: &FederatedKey, cluster: &str) -> bool 
     let mut clusters = state.control.config().clusters_with_ids();
     let Some((id, _)) = clusters.find(|(_, config)| config.name.as_str() == cluster) else { return false };
     state.control.publisher().standings(key).any(|name| name.depends_on(id))
-        && explain_key(state, key, 0).iter().any(|service| is_answered_from(service, id))
+        && explain_key(state, key).iter().any(|service| is_answered_from(service, id))
 }
 
 /// Reports whether clients outside of `cluster` can get it for a name. The zone file can replace a name, and a Service without
@@ -68,33 +63,4 @@ fn drained_keys(state: &Inspector<'_>, request: &DirectivesRequest) -> Vec<Feder
     let Ok(key) = service.parse::<FederatedKey>() else { return Vec::new() };
     let Some(service) = key.as_service() else { return vec![key] };
     sorted_unique(hosts_with_only_backend(state, id, service).chain([key.clone()]))
-}
-
-/// Returns a service or host name in each zone that has it, as an external client gets it that `selectors` match. In a zone
-/// that is only for clients inside clusters, the client is in one of them.
-pub(super) fn explain_key(state: &Inspector<'_>, key: &FederatedKey, selectors: Selectors) -> Vec<ServiceExplanation> {
-    let publisher = state.control.publisher();
-    publisher.reader().with(|table| {
-        let services = publisher.names_of(key).into_iter().filter_map(|name| explain_name(table, &name, selectors));
-        // A wildcard can match the name too.
-        services.filter(|service| service.key == *key).collect()
-    })
-}
-
-/// Returns the service at one name, for the client that [`explain_key`] describes.
-fn explain_name(table: &PinnedTable<'_>, name: &Name, selectors: Selectors) -> Option<ServiceExplanation> {
-    let mut question = Question::new();
-    question.read_name(name.as_wire(), 0)?;
-    let zone = table.zone_at(table.find_zone(&question)?);
-    let mut context = context_without_location(table, View::External, selectors);
-    if table.refuses(zone, context) {
-        let (cluster, _) = table.clusters_with_view().next()?;
-        context = context_without_location(table, View::Internal(cluster), selectors);
-    }
-    explain_service(table, &question, zone, context)
-}
-
-fn context_without_location<'a>(table: &'a PinnedTable<'_>, view: View, selectors: Selectors) -> ClientContext<'a> {
-    let anywhere = IpAddr::from(Ipv4Addr::UNSPECIFIED);
-    table.client_context(view, || ClientAddress::new(&anywhere, false)).matched_by(selectors)
 }
