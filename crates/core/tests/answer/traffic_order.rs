@@ -145,6 +145,13 @@ fn clusters_in(message: &Message) -> Vec<usize> {
     message.answers.iter().flat_map(|record| of_data(&record.data)).map(usize::from).collect()
 }
 
+fn has_ipv6_hint(message: &Message) -> bool {
+    message.answers.iter().any(|record| {
+        let RData::HTTPS(https) = &record.data else { return false };
+        https.0.svc_params.iter().any(|(_, value)| matches!(value, SvcParamValue::Ipv6Hint(_)))
+    })
+}
+
 /// Model: returns the best clusters of the active group, and those of its others that may follow them. `own` is the cluster
 /// whose clusterIP the client gets.
 fn model(clusters: &[Cluster], own: Option<usize>) -> (BTreeSet<usize>, BTreeSet<usize>) {
@@ -217,6 +224,9 @@ fn check_answers(server: &mut TestServer, clusters: &[Cluster], is_host: bool) -
             let rcode = if best.is_empty() { ResponseCode::ServFail } else { ResponseCode::NoError };
             prop_assert_eq!(message.metadata.response_code, rcode, "{}", context);
             let Some(first) = best.first() else { continue };
+            if rtype == RecordType::HTTPS && server.query(view, NAME, RecordType::AAAA).answers.is_empty() {
+                prop_assert!(!has_ipv6_hint(&message), "{context}");
+            }
             let group = |n: &usize| (clusters[*n].entry.map(|entry| entry.group), clusters[*n].priority);
             prop_assert!(found.iter().all(|n| group(n) == group(first)), "{context}");
             if rtype == RecordType::AAAA {

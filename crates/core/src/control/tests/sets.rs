@@ -2,14 +2,16 @@
 
 use std::num::NonZeroU8;
 
+use super::failovers::sentences;
 use super::*;
 use crate::answer::{ServiceExplanation, explain_service};
 use crate::dns::names::Name;
 use crate::dns::wire::Question;
-use crate::health::{Probe, ProbeState, ProbeUpdate};
+use crate::health::{Probe, ProbeState, ProbeUpdate, summarize_votes};
 use crate::index::tests::hosts::{gateway, gateway_key, route};
 use crate::ladder::NameState;
 use crate::model::directive::{Directive, DirectiveAction};
+use crate::model::health::{Ballot, Vote};
 use crate::model::probe_spec::ProbeSpec;
 use crate::model::{
     Condition, GatewayKind, GatewayListener, HTTP_PORT, HTTPS_PORT, ListenerProtocol, RequestSplit, Route, RouteBranch,
@@ -315,6 +317,33 @@ fn a_request_that_succeeds_outranks_a_false_condition() {
     all.probe(0, Some(name(0)), ProbeState::Rejected);
     expect(&mut all, 0, &[b], NameState::FailedOver);
     expect(&mut all, 1, &[a, b], NameState::Serving);
+}
+
+#[test]
+fn a_tcp_probe_refutes_no_condition_and_the_vote_of_another_cluster_does() {
+    let mut all = Gateways::new(1, true, None, 0);
+    break_conditions(&mut all);
+    assert_eq!(all.control.publisher.name_state(&name(0)), Some(NameState::Down));
+
+    let mut all = Gateways::new(1, true, Some("https"), 0);
+    let mut config = Config::clone(all.control.config());
+    config.health.as_mut().unwrap().quorum = QuorumConfig::Majority;
+    for cluster in &mut config.clusters {
+        cluster.vote_namespace = Some(config.namespace.clone());
+    }
+    all.control.reload(Arc::new(config));
+    break_conditions(&mut all);
+    all.control.wait(1);
+    assert_eq!(all.control.publisher.name_state(&name(0)), Some(NameState::Down));
+
+    let addresses = all.control.health().unwrap().addresses().map(|(address, _)| address);
+    let in_a = addresses.filter(|address| address.cluster.as_str() == "a");
+    let (parts, _) = summarize_votes(in_a.map(|address| (address, Vote::Up)));
+    all.put(1, Object::Ballot(Ballot { instance: "r0".into(), parts, ..Ballot::default() }));
+    all.finish();
+    all.expect_at_once(&[[104, 0, 0, 1]]);
+    // Just after a start, this result is nothing new.
+    assert_eq!(sentences(all.control.wait(1)), [""; 0]);
 }
 
 #[test]
