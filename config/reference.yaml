@@ -75,7 +75,7 @@ zones:
     # Address families (A, AAAA) that are answered. Default: common; with the schema mcs: any.
     #   common: IPv4, and IPv6 unless an available cluster has only IPv4. Most clients prefer IPv6, and would
     #     never use this cluster. An available cluster with only IPv6 overrides this exception.
-    #   any: all families that at least one exporting cluster has.
+    #   any: all families that a cluster has. Like common, it omits IPv6 while that fails and IPv4 works.
     families: common
     # Answer for load balancers that have a host name and no address (AWS). Default: addresses.
     #   addresses: the addresses that the host name resolves to. They are looked up in the background and
