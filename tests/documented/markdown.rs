@@ -126,13 +126,13 @@ pub fn parse(file: &str, document: &str) -> Result<Vec<Item>, String> {
                     text += &part;
                 }
                 let has_commands = TERMINAL_LANGUAGES.contains(&&*language);
+                let previous_line = document[..range.start].trim_end_matches(' ').lines().next_back();
+                let mark = previous_line.and_then(|line| leading_mark(line.trim_start()));
                 match (&*language, items.last_mut()) {
                     _ if has_commands => {
                         let block: Vec<_> = (line + 1..).zip(text.lines()).collect();
                         let first = items.len();
                         parse_commands(file, &language, &block, &mut items)?;
-                        let previous_line = document[..range.start].trim_end_matches(' ').lines().next_back();
-                        let mark = previous_line.and_then(|line| leading_mark(line.trim_start()));
                         for item in &mut items[first..] {
                             item.mark = mark.clone();
                         }
@@ -142,7 +142,7 @@ pub fn parse(file: &str, document: &str) -> Result<Vec<Item>, String> {
                     {
                         *output = Some(text);
                     }
-                    _ => items.push(item(Content::Example(text))),
+                    _ => items.push(Item { mark, ..item(Content::Example(text)) }),
                 }
                 expects_output = has_commands;
             }
@@ -270,6 +270,7 @@ mod tests {
             ("1. So:\n\n   <!-- tested in a.rs -->\n   ```sh\n   a\n   ```\n", vec![tested()]),
             ("`make a`<!-- not tested: slow --> or `make b`\n```sh\nc\n```\n", vec![Some(Mark::NotTested), None, None]),
             ("<!-- page tested in a.rs -->\n\n`make a`\n```yaml\nb: 1\n```\n", vec![tested(), tested()]),
+            ("<!-- tested in a.rs -->\n```yaml\nb: 1\n```\n```yaml\nc: 1\n```\n", vec![tested(), None]),
             ("<!-- not tested: -->\n```sh\na\n```\n", vec![None]),
         ] {
             let items = parse("a.md", document).expect("a valid document");
