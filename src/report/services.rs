@@ -172,7 +172,7 @@ pub struct BackendSummary {
     pub load: Option<f64>,
     /// Percentage of answers that list other clusters before this one, to take load off it.
     pub shed_percent: u8,
-    /// Step on the ladder of failures for external clients, from 1 (working) to 5. `None`: they cannot use the cluster.
+    /// Step on the ladder for external clients. `None`: they cannot use the cluster.
     pub step: Option<Step>,
     /// `standby` or `unlisted`, if the `order` of the name keeps the cluster out of the answers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
