@@ -6,8 +6,8 @@
 //!    that group.
 //! 4. [`NameStandings`] says whether the name as a whole is served, has failed over, or is down.
 //!
-//! No other module builds a [`Rank`]. Answers, the history, metrics, waits, `drain` and `publish` all ask this one, so they
-//! agree. docs/reference/answers.md has the same rules for users.
+//! No other module builds a [`Rank`]. Answers, the history, metrics, waits, `drain` and `publish` all ask this one.
+//! docs/reference/answers.md has the same rules for users.
 
 mod name;
 

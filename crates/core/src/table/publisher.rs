@@ -305,8 +305,8 @@ impl Publisher {
         self.table.cluster_states[cluster.index()].drain_share.store(share, Ordering::Relaxed);
     }
 
-    /// Sets whether a whole cluster is drained, and whether its names have the shortest TTL because of a drain. This is a
-    /// single write, whatever the number of services.
+    /// Sets whether a whole cluster is drained, and whether its names have the shortest TTL because of a drain. Answers
+    /// need a single write. If a maintenance page begins or ceases to replace the cluster, all entries are also read once.
     pub fn set_drained(&mut self, cluster: ClusterId, drained: bool, short_ttl: bool) {
         if drained != self.table.cluster_states[cluster.index()].is_drained() {
             self.names.update_cluster(&self.table, cluster, |state| state.is_drained = drained);
