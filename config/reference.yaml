@@ -493,6 +493,9 @@ state:
   # that starts while an API server is unavailable answers from its snapshot. The directory is created if it
   # does not exist, with access for its owner only. Default: null, which means that there are no snapshots.
   directory: null
+  # Admin address (HOST:PORT) of instances with the same configuration. An instance that starts without snapshots copies
+  # theirs, for at most 5 s. Default: null or `none`, which means no copy. The Helm chart names its Service signpost.
+  copyFrom: null
 
 # true: directives are read from the API servers, to which `signpost drain` and `force-up` write them. Directives in
 # manifests are always read. Default: null, which means true if the health quorum is majority.

@@ -5,6 +5,7 @@ mod control_plane;
 mod page;
 pub mod pods;
 pub mod reload;
+pub mod snapshots;
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -37,7 +38,7 @@ use crate::report::outline::outline;
 use crate::report::rate_limit::LimitReports;
 use crate::report::reloads::ReloadLog;
 use crate::report::services::{ServiceFilter, ServicePage};
-use crate::report::status::{ServerStatus, StatusRequest};
+use crate::report::status::{ServerStatus, StatusRequest, missing_databases};
 use crate::report::traffic::RecentTraffic;
 use crate::source::status::SourceStatus;
 
@@ -45,17 +46,25 @@ use crate::source::status::SourceStatus;
 pub struct ServerReadiness(Mutex<ReadinessState>);
 
 struct ReadinessState {
-    stopping: bool,
+    phase: Phase,
     reasons: Vec<String>,
     /// Reasons why `signpost publish` does not write.
     pauses: Vec<String>,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    Running,
+    /// The instance was told to stop, but still answers queries (`limits.lameDuck`).
+    LameDuck,
+    Stopping,
 }
 
 impl ServerReadiness {
     /// Creates the state "not ready", which lasts until [`set`](Self::set) is called.
     pub fn new() -> Arc<ServerReadiness> {
         let reasons = vec!["starting".to_owned()];
-        Arc::new(ServerReadiness(Mutex::new(ReadinessState { stopping: false, reasons, pauses: Vec::new() })))
+        Arc::new(ServerReadiness(Mutex::new(ReadinessState { phase: Phase::Running, reasons, pauses: Vec::new() })))
     }
 
     /// Sets the reasons for not being ready, such as `cluster-2: not synced`. Without any, the instance is
@@ -69,21 +78,28 @@ impl ServerReadiness {
         self.lock().pauses = pauses;
     }
 
+    /// Makes the instance not ready, except for `/readyz?whileStopping`.
+    pub fn begin_lame_duck(&self) {
+        self.lock().phase = Phase::LameDuck;
+    }
+
     /// Makes the instance not ready for good. Later calls of [`set`](Self::set) have no effect.
     pub fn stop(&self) {
-        self.lock().stopping = true;
+        self.lock().phase = Phase::Stopping;
     }
 
     /// Returns the reasons for not being ready. Empty: ready.
     pub fn reasons(&self) -> Vec<String> {
         let state = self.lock();
-        if state.stopping {
-            vec!["stopping".to_owned()]
-        } else if state.pauses.is_empty() {
-            state.reasons.clone()
-        } else {
-            state.pauses.clone()
+        match state.phase {
+            Phase::LameDuck | Phase::Stopping => vec!["stopping".to_owned()],
+            Phase::Running if state.pauses.is_empty() => state.reasons.clone(),
+            Phase::Running => state.pauses.clone(),
         }
+    }
+
+    fn is_lame_duck(&self) -> bool {
+        matches!(self.lock().phase, Phase::LameDuck)
     }
 
     fn lock(&self) -> MutexGuard<'_, ReadinessState> {
@@ -95,7 +111,7 @@ impl ServerReadiness {
 /// this time, because its connection has a time limit.
 const DUMP_RETRY_TIME: &str = "10";
 const NOT_FOUND: &str = "not found: try /, /metrics, /livez, /readyz, /status, /services, /history, /reloads, \
-    /traffic, /directives?cluster=CLUSTER, /explain?name=NAME or /dump?zone=ZONE\n";
+    /traffic, /snapshots, /directives?cluster=CLUSTER, /explain?name=NAME or /dump?zone=ZONE\n";
 
 /// Data sources of the request handlers.
 #[derive(Clone)]
@@ -136,6 +152,7 @@ fn router(state: AdminState, main: Handle) -> Router {
         .route("/drain-impact", get(show_drain_impact))
         .route("/services", get(show_services))
         .route("/history", get(show_history))
+        .route("/snapshots", get(snapshots::list))
         .route_layer(from_fn_with_state(main, run_on_main))
         // The following routes respond even if the main runtime is busy.
         .route("/", get(page::show))
@@ -145,6 +162,7 @@ fn router(state: AdminState, main: Handle) -> Router {
         .route("/outline", get(show_outline))
         .route("/reloads", get(show_reloads))
         .route("/traffic", get(show_traffic))
+        .route("/snapshots/{cluster}", get(snapshots::send))
         .fallback(|| async { (StatusCode::NOT_FOUND, NOT_FOUND) })
         .with_state(state);
     hosts.protect(router, move || metrics.admin_refusals.increment(AdminRefusal::Host))
@@ -171,12 +189,22 @@ async fn show_metrics(State(state): State<AdminState>) -> Response {
     signpost_admin::metrics_response(compute(move || state.metrics.text()).await)
 }
 
-async fn show_readiness(State(state): State<AdminState>) -> Response {
+/// Parameters of `/readyz`.
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ReadinessRequest {
+    /// Set if the lame-duck period counts as ready. kube-proxy sends queries to a terminating pod only while its node has no
+    /// other pod, and only while its readiness probe succeeds (KEP-1669).
+    while_stopping: Option<String>,
+}
+
+async fn show_readiness(State(state): State<AdminState>, request: Parameters<ReadinessRequest>) -> Reply {
+    let accepts_lame_duck = request?.while_stopping.is_some();
     let reasons = state.readiness.reasons();
-    if reasons.is_empty() {
-        return plain(StatusCode::OK, "ok\n".to_owned());
+    if reasons.is_empty() || (accepts_lame_duck && state.readiness.is_lame_duck()) {
+        return Ok(plain(StatusCode::OK, "ok\n".to_owned()));
     }
-    plain(StatusCode::SERVICE_UNAVAILABLE, reasons.iter().map(|reason| format!("{reason}\n")).collect())
+    Ok(plain(StatusCode::SERVICE_UNAVAILABLE, reasons.iter().map(|reason| format!("{reason}\n")).collect()))
 }
 
 /// Parameters of a URL, or the reason why they are invalid.
@@ -214,6 +242,7 @@ async fn show_status(State(state): State<AdminState>, request: Parameters<Status
     }
     let active = state.config.load();
     status.problems.extend(state.reloads.problems(&active.config));
+    status.problems.extend(missing_databases(&active.config));
     status.problems.extend(crate::config::signing::validation_problems(&active.config, &active.zones));
     for expiry in state.cluster_secrets.expiries().iter().filter(|expiry| expiry.is_near) {
         status.problems.push(format!("clusterSecrets: {expiry}"));
@@ -399,6 +428,19 @@ mod tests {
         server.readiness.stop();
         server.readiness.set(Vec::new());
         assert_eq!(get(&server, "/readyz").await, (503, "stopping\n".to_owned()));
+    }
+
+    #[tokio::test]
+    async fn only_the_lame_duck_period_is_ready_while_stopping() {
+        let server = start(AdminLimits::default());
+        let statuses = async || [get(&server, "/readyz").await.0, get(&server, "/readyz?whileStopping").await.0];
+        assert_eq!(statuses().await, [503, 503]);
+        server.readiness.set(Vec::new());
+        assert_eq!(statuses().await, [200, 200]);
+        server.readiness.begin_lame_duck();
+        assert_eq!(statuses().await, [503, 200]);
+        server.readiness.stop();
+        assert_eq!(statuses().await, [503, 503]);
     }
 
     #[tokio::test]

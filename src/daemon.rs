@@ -13,6 +13,7 @@ mod offline;
 mod registered_clusters;
 mod reload;
 mod resolver;
+mod sibling;
 mod signals;
 mod snapshot_writer;
 mod source_threads;
@@ -33,6 +34,7 @@ pub use offline::Offline;
 use registered_clusters::{restore_registrations, write_registration_metrics};
 use reload::prepare_secrets;
 use sd_notify::NotifyState;
+use sibling::Sibling;
 use signals::Signals;
 use signpost_core::answer::Transport;
 use signpost_core::memory;
@@ -51,7 +53,7 @@ use tracing::{info, warn};
 use crate::acme::{Acme, AcmeSockets};
 use crate::admin::{self, AdminLimits, AdminState, ServerReadiness};
 use crate::config::{ActiveConfig, ConfigErrors, ConfigOrigin};
-use crate::files::open_files;
+use crate::files::{open_files, snapshot};
 use crate::health::instance_name;
 use crate::history::HistoryWriter;
 use crate::log_queue::LOG_QUEUE;
@@ -184,6 +186,8 @@ struct Daemon {
     xdp: XdpService,
     /// Time at which the server starts answering even if clusters have not synced; `None` once queries are answered.
     sync_deadline: Option<Instant>,
+    /// Instance from which this one has copied its snapshots. It determines the clusters for which the start waits.
+    sibling: Sibling,
 }
 
 /// Start of the server, up to the first answer.
@@ -193,10 +197,12 @@ impl Daemon {
         let registrations = Arc::new(Registrations::new(started));
         let discovered = Arc::<DiscoveredPlaces>::default();
         let reloads = Arc::new(ReloadLog::new(&origin));
-        let loaded = LoadedConfig::load_with(&origin, |config| {
-            restore_registrations(config, &registrations);
-            downloads::fetch_missing(config);
-        })?;
+        let mut config = origin.load().map_err(DaemonError::Config)?;
+        restore_registrations(&mut config, &registrations);
+        downloads::fetch_missing(&config);
+        let sibling = Sibling::copy_snapshots(&config).await;
+        restore_places(&mut config, &discovered);
+        let loaded = LoadedConfig::read_files(config)?;
         loaded.log_warnings();
         let LoadedConfig { config, zones, geo_map, location_files, certificates } = loaded;
 
@@ -272,6 +278,7 @@ impl Daemon {
             origin,
             started,
             sync_deadline: Some(Instant::now() + config.limits.sync_wait),
+            sibling,
             config,
             resources,
             driver_status,
@@ -369,7 +376,7 @@ impl Daemon {
             }
             warn!(
                 clusters = unsynced.join(", "),
-                "clusters not synced in time, names not found in other clusters get SERVFAIL for up to 60 s"
+                "clusters not synced in time; without their snapshots, unknown names get SERVFAIL for up to 60 s"
             );
         }
         self.start_listeners()
@@ -389,6 +396,17 @@ impl Daemon {
         notify_supervisor(&[NotifyState::Ready]);
         Ok(())
     }
+}
+
+/// Gives the clusters the regions and availability zones in their snapshots, until their nodes are read.
+fn restore_places(config: &mut Config, discovered: &DiscoveredPlaces) {
+    let Some(directory) = &config.state_directory else { return };
+    for cluster in snapshot::clusters(directory) {
+        if let Some(place) = snapshot::read_header(directory, &cluster).and_then(|header| header.place) {
+            discovered.set(&cluster, place);
+        }
+    }
+    discovered.apply_to(&mut config.clusters);
 }
 
 /// Waits for SIGHUP, or until `watch` asks for a reload. `has_failed` is true if the last reload has failed.
@@ -556,8 +574,12 @@ impl Daemon {
 
     /// Returns the names of the clusters whose first sync the server waits for, plus `clusterSecrets` if those are unread.
     fn unsynced(&self) -> Vec<String> {
-        let mut names: Vec<String> =
-            self.driver_status.unsynced_clusters().iter().map(|name| name.to_string()).collect();
+        let mut names = Vec::new();
+        for (cluster, data) in self.driver_status.cluster_data() {
+            if self.sibling.is_awaited(&cluster, data) {
+                names.push(cluster.to_string());
+            }
+        }
         if self.config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed) {
             names.push("clusterSecrets".to_owned());
         }
@@ -576,7 +598,7 @@ impl Daemon {
         if stay_open || self.sync_deadline.is_some() || period.is_zero() || self.config.is_publishing {
             return;
         }
-        self.admin_state.readiness.stop();
+        self.admin_state.readiness.begin_lame_duck();
         info!(seconds = period.as_secs(), "shutting down: /readyz now fails, but queries are still answered");
         tokio::select! {
             () = tokio::time::sleep(period) => {}

@@ -24,8 +24,8 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-pub use self::status::DriverStatus;
 use self::status::PublishedCluster;
+pub use self::status::{ClusterData, DriverStatus};
 use super::resolver::{BalancerNameResolver, hostname_resolver};
 use crate::files::snapshot::{self, ClusterSnapshot};
 use crate::health::{HealthTasks, instance_name, random_number};
@@ -214,7 +214,7 @@ impl Driver {
     fn publish_clusters(&self) {
         let clusters = self.control.config().clusters_with_ids().map(|(id, cluster)| PublishedCluster {
             name: cluster.name.clone(),
-            is_synced: self.control.cluster(id).is_synced,
+            data: ClusterData::of(self.control.cluster(id)),
             is_peer: cluster.source.peer().is_some() && cluster.is_watched(),
             source: self.source(id).clone(),
         });
@@ -341,7 +341,15 @@ impl Driver {
     fn restore(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
         let ClusterSnapshot { header, hostnames, objects, overdue, health, waits } = snapshot;
         self.source(cluster).restore_sync_point(header.sync_point());
-        let restored = RestoredCluster { written: header.written, hostnames, objects, overdue, health, waits };
+        let restored = RestoredCluster {
+            written: header.written,
+            was_unresponsive: header.unresponsive,
+            hostnames,
+            objects,
+            overdue,
+            health,
+            waits,
+        };
         self.handle(Event::WallClock(Timestamp::now()));
         self.handle(Event::Restored(cluster, restored));
         self.hand_over_objects(cluster);

@@ -26,17 +26,11 @@ pub struct LoadedConfig {
 
 impl LoadedConfig {
     pub fn load(path: &Path) -> Result<LoadedConfig, DaemonError> {
-        LoadedConfig::load_with(&ConfigOrigin::File(path.to_owned()), |_| {})
+        LoadedConfig::read_files(ConfigOrigin::File(path.to_owned()).load().map_err(DaemonError::Config)?)
     }
 
-    /// Loads the configuration. `complete` adds what the file does not contain: discovered locations and
-    /// registered clusters.
-    pub(super) fn load_with(
-        origin: &ConfigOrigin,
-        complete: impl FnOnce(&mut Config),
-    ) -> Result<LoadedConfig, DaemonError> {
-        let mut config = origin.load().map_err(DaemonError::Config)?;
-        complete(&mut config);
+    /// Reads the files that `config` names. It must already have the discovered locations and the registered clusters.
+    pub(super) fn read_files(mut config: Config) -> Result<LoadedConfig, DaemonError> {
         let sources = config.clusters.iter().map(|cluster| &cluster.source);
         config.kubeconfig_digests = digest_kubeconfigs(sources);
         let zones = load_zones(&config).map_err(DaemonError::Zone)?;

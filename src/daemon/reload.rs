@@ -126,9 +126,9 @@ impl Daemon {
     /// Prepares a new configuration. Everything that can fail happens here, before anything changes.
     pub(super) async fn prepare_reload(&self) -> Result<PreparedReload, DaemonError> {
         self.admin_state.reloads.begin();
-        let mut loaded = LoadedConfig::load_with(&self.origin, |config| {
-            add_discovered(config, &self.discovered, &self.registrations);
-        })?;
+        let mut config = self.origin.load().map_err(DaemonError::Config)?;
+        add_discovered(&mut config, &self.discovered, &self.registrations);
+        let mut loaded = LoadedConfig::read_files(config)?;
         check_listener_settings(&loaded.config.listeners, &self.activated)?;
         // The previous content of an unusable file is better than none.
         if let Some(error) = loaded.location_files.take_unusable_file() {

@@ -115,8 +115,10 @@ fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Option<SnapshotS
     }
     let sync_point = state.source(cluster).sync_point();
     // Objects that no API server has confirmed since the start keep their age.
-    let written = state.control.cluster(cluster).snapshot_time().unwrap_or_else(Timestamp::now);
-    let head = SnapshotHeader::new(config.cluster(cluster), written, sync_point);
+    let tracked = state.control.cluster(cluster);
+    let written = tracked.snapshot_time().unwrap_or_else(Timestamp::now);
+    let mut head = SnapshotHeader::new(config.cluster(cluster), written, sync_point);
+    head.unresponsive = tracked.is_unresponsive;
 
     let mut lines = Vec::new();
     snapshot::write_hostnames(&mut lines, state.control.hostnames().resolved_in(&head.cluster));

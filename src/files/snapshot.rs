@@ -41,7 +41,8 @@ use signpost_core::index::{Object, ObjectKey, ObjectKind, ServiceObjects};
 use signpost_core::model::directive::Directive;
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::model::{
-    EndpointSlice, Gateway, Label, LoadReport, Namespace, Route, Service, ServiceExport, ServiceImport, ServiceKey,
+    ClusterPlace, EndpointSlice, Gateway, Label, LoadReport, Namespace, Route, Service, ServiceExport, ServiceImport,
+    ServiceKey,
 };
 use signpost_core::settings::ClusterConfig;
 use signpost_core::settings::ClusterScope;
@@ -61,6 +62,12 @@ pub struct SnapshotHeader {
     pub cluster: Label,
     pub written: Timestamp,
     pub scope: ClusterScope,
+    /// Region and availability zones according to the cluster's nodes; `None` if the configuration states them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub place: Option<ClusterPlace>,
+    /// True if the cluster's API server had been silent for a minute.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unresponsive: bool,
     /// UID of the namespace `kube-system`, which identifies the cluster.
     uid: Option<String>,
     /// Last resourceVersion of each kind and watched namespace.
@@ -182,11 +189,15 @@ impl SnapshotHeader {
         for ((kind, namespace), resource_version) in sync_point.resource_versions {
             versions.push(KindVersion { kind: kind.label().to_owned(), namespace, resource_version });
         }
+        let place =
+            ClusterPlace { region: cluster.region.clone(), availability_zones: cluster.availability_zones.clone() };
         SnapshotHeader {
             format: FORMAT,
             cluster: cluster.name.clone(),
             written,
             scope: ClusterScope::new(cluster),
+            place: cluster.location_from_nodes.then_some(place),
+            unresponsive: false,
             uid: sync_point.cluster_uid,
             versions,
         }
@@ -302,6 +313,12 @@ pub fn path(directory: &Path, cluster: &Label) -> PathBuf {
     directory.join(format!("{cluster}.snapshot"))
 }
 
+/// Returns the clusters that have a snapshot file in `directory`.
+pub fn clusters(directory: &Path) -> Vec<Label> {
+    let files = fs::read_dir(directory).into_iter().flatten().flatten();
+    files.filter_map(|file| Label::parse(file.file_name().to_str()?.strip_suffix(".snapshot")?).ok()).collect()
+}
+
 /// Snapshot that is being written. Readers do not see a file before [`SnapshotDraft::finish`]. Dropping it earlier deletes it.
 pub struct SnapshotDraft {
     out: BufWriter<FileReplacement>,
@@ -351,12 +368,16 @@ pub fn read(directory: &Path, cluster: &Label) -> Result<Option<ClusterSnapshot>
     read_from(BufReader::new(file), cluster).map(Some)
 }
 
-/// Reads only the UID that identifies the cluster. Returns `None` if there is no readable snapshot with a UID.
-pub fn read_cluster_uid(directory: &Path, cluster: &Label) -> Option<String> {
+/// Reads only the first line of the cluster's snapshot. Returns `None` if there is no snapshot with a valid one.
+pub fn read_header(directory: &Path, cluster: &Label) -> Option<SnapshotHeader> {
     let file = atomic::open(&path(directory, cluster)).ok()?;
     let first_line = BufReader::new(file).lines().next()?.ok()?;
-    let first: SnapshotLine = serde_json::from_str(&first_line).ok()?;
-    first.header.filter(|header| header.cluster == *cluster)?.uid
+    parse_header(first_line.as_bytes(), cluster).ok()
+}
+
+/// Reads only the UID that identifies the cluster. Returns `None` if there is no readable snapshot with a UID.
+pub fn read_cluster_uid(directory: &Path, cluster: &Label) -> Option<String> {
+    read_header(directory, cluster)?.uid
 }
 
 /// Reads a snapshot from a stream.

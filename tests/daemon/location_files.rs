@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use signpost_core::location::mmdb_writer as mmdb;
 use signpost_testkit::demo::{DEADLINE, Demo, DemoServer, EXTERNAL, SERVICE, run};
 use signpost_testkit::dig::sorted_addresses;
-use signpost_testkit::{check_equal, wait_for, web};
+use signpost_testkit::{check_equal, free_port, loopback, wait_for, web};
 
 /// Clients in Iowa, near the first two clusters, and in Belgium, near the third one.
 const IOWA: &str = "192.0.2.0/24";
@@ -259,6 +259,19 @@ fn an_explanation_names_the_prefix_and_the_source_of_a_location() {
         .expect("the test directory is writable");
     let seen = matched("203.0.113.0/26", false);
     assert_eq!((seen["prefix"].as_str(), seen["source"].as_str()), (Some("203.0.113.0/25"), Some("location.places")));
+}
+
+#[test]
+fn the_status_reports_a_database_until_it_is_downloaded() {
+    let demo = Demo::new();
+    let url = format!("http://{}/cities", loopback(free_port()));
+    demo.edit_config("{places: []}", &format!("{{databases: [{{url: '{url}', file: cities.mmdb}}]}}"));
+    let server = DemoServer::start(demo, &[]);
+    let is_reported = || server.admin("/status").expect("a status").1.contains("cities.mmdb is not downloaded");
+    assert!(is_reported());
+    fs::write(server.demo.path().join("config/cities.mmdb"), database(IOWA, BELGIUM))
+        .expect("the test directory is writable");
+    assert!(!is_reported());
 }
 
 #[test]

@@ -23,6 +23,7 @@ mod peers;
 mod publish;
 mod reload;
 mod restart;
+mod sibling;
 mod signals;
 mod snapshots;
 mod startup;

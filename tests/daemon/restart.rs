@@ -73,6 +73,8 @@ fn the_supervisor_is_notified_of_each_state() {
         let ready = http_get(signpost.ports.admin, "/readyz").map_err(|error| error.to_string())?;
         if ready.starts_with("HTTP/1.1 503 ") { Ok(()) } else { Err(ready) }
     });
+    let for_pods = http_get(signpost.ports.admin, "/readyz?whileStopping").expect("a response");
+    assert!(for_pods.starts_with("HTTP/1.1 200 "), "{for_pods}");
     assert_eq!(check_address(&signpost), Ok(()));
     assert_eq!(notification(), "STOPPING=1");
 }

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Time limit for the connection, for the head of the response, and for each part of its body.
+/// Default time limit for each step of a request.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reason why a request got no complete response.
@@ -31,17 +31,27 @@ pub enum ClientError {
 
 /// Sends a `GET` request for `target`, which is a path with its query. Returns the status and the body.
 pub async fn get(address: SocketAddr, target: &str, max_bytes: usize) -> Result<(StatusCode, Vec<u8>), ClientError> {
+    get_with_timeout(address, target, max_bytes, TIMEOUT).await
+}
+
+/// Sends a request like [`get`]. `limit` applies to the connection, to the head of the response, and to each part of its body.
+pub async fn get_with_timeout(
+    address: SocketAddr,
+    target: &str,
+    max_bytes: usize,
+    limit: Duration,
+) -> Result<(StatusCode, Vec<u8>), ClientError> {
     let request = Request::get(target).header(HOST, address.to_string()).body(String::new());
     let request = request.map_err(io::Error::other)?;
-    let stream = in_time(TcpStream::connect(address)).await??;
+    let stream = in_time(limit, TcpStream::connect(address)).await??;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-    let response = in_time(sender.send_request(request)).await??;
+    let response = in_time(limit, sender.send_request(request)).await??;
 
     let (head, body) = response.into_parts();
     let mut body = Limited::new(body, max_bytes);
     let mut bytes = Vec::new();
-    while let Some(frame) = in_time(body.frame()).await? {
+    while let Some(frame) = in_time(limit, body.frame()).await? {
         let frame = frame.map_err(ClientError::Incomplete)?;
         if let Some(data) = frame.data_ref() {
             bytes.extend_from_slice(data);
@@ -50,6 +60,6 @@ pub async fn get(address: SocketAddr, target: &str, max_bytes: usize) -> Result<
     Ok((head.status, bytes))
 }
 
-async fn in_time<T>(step: impl Future<Output = T>) -> io::Result<T> {
-    timeout(TIMEOUT, step).await.map_err(|_| io::ErrorKind::TimedOut.into())
+async fn in_time<T>(limit: Duration, step: impl Future<Output = T>) -> io::Result<T> {
+    timeout(limit, step).await.map_err(|_| io::ErrorKind::TimedOut.into())
 }

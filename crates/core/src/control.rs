@@ -148,7 +148,11 @@ impl Control {
         match event {
             Event::ClusterUpdate(cluster, update) => self.apply_update(cluster, update),
             Event::Contact(cluster, last) => {
-                self.clusters.check_responsiveness(cluster, last, now, &self.index, &mut self.publisher);
+                let has_changed =
+                    self.clusters.check_responsiveness(cluster, last, now, &self.index, &mut self.publisher);
+                if has_changed {
+                    self.actions.push(Action::SaveSnapshot(cluster));
+                }
             }
             Event::HeldReadiness(cluster, count) => {
                 self.clusters.set_held_by_peer(cluster, count);
@@ -307,7 +311,10 @@ impl Control {
         }
         if let Update::Reset { objects, .. } = &update {
             self.compilation.trim_memory |= objects.len() > SERVICES_PER_TURN;
-            self.clusters.set_listed(cluster, kind, &mut self.publisher);
+            let has_replaced_snapshot = self.clusters.set_listed(cluster, kind, &mut self.publisher);
+            if has_replaced_snapshot {
+                self.actions.push(Action::ReportSynced);
+            }
         }
         match kind.spec().store {
             Store::Index(_) => self.apply_to_index(cluster, update),
@@ -486,7 +493,7 @@ impl Control {
 impl Control {
     /// Loads a cluster's snapshot, and writes its services to the table. The cluster then counts as synced.
     fn restore(&mut self, cluster: ClusterId, snapshot: RestoredCluster) {
-        let RestoredCluster { written, hostnames, objects, overdue, health, waits } = snapshot;
+        let RestoredCluster { written, was_unresponsive, hostnames, objects, overdue, health, waits } = snapshot;
         self.restore_health(cluster, health);
         let name = self.cluster_name(cluster).clone();
         let clock = self.clock();
@@ -501,7 +508,7 @@ impl Control {
         let (directives, objects) = objects.into_iter().partition(|object| object.kind() == ObjectKind::Directive);
         // Directives are only used if the source will update them.
         let directives = if kinds.contains(&ObjectKind::Directive) { directives } else { Vec::new() };
-        self.clusters.set_restored(cluster, kinds, written, &mut self.publisher);
+        self.clusters.set_restored(cluster, kinds, written, was_unresponsive, &mut self.publisher);
         self.apply_directive(
             cluster,
             Update::Reset { kind: ObjectKind::Directive, objects: directives, keep: Vec::new() },

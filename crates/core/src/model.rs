@@ -446,15 +446,16 @@ impl From<ViewRule> for ListenerPolicy {
 }
 
 /// Name of a cloud region, or of another area that the operator calls a region.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Region(pub Arc<str>);
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Region(#[serde(with = "text")] pub Arc<str>);
 
 /// Name of a failure domain within a region. Kubernetes calls it a zone, but here a zone is a DNS zone.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct AvailabilityZone(pub Arc<str>);
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct AvailabilityZone(#[serde(with = "text")] pub Arc<str>);
 
 /// Region and availability zones of a cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ClusterPlace {
     pub region: Option<Region>,
     pub availability_zones: Vec<AvailabilityZone>,

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use signpost_core::control::TrackedCluster;
 use signpost_core::index::ObjectKind;
 use signpost_core::metrics::Scrape;
 use signpost_core::model::{Category, Label};
@@ -53,15 +54,38 @@ struct Published {
 #[derive(Clone)]
 pub(super) struct PublishedCluster {
     pub name: Label,
-    pub is_synced: bool,
+    pub data: ClusterData,
     pub is_peer: bool,
     pub source: Arc<SourceStatus>,
 }
 
+/// Origin of the objects that an instance has of a cluster, from the worst to the best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ClusterData {
+    /// The cluster has not synced.
+    Missing,
+    /// Some objects are from a snapshot.
+    Restored,
+    /// All objects are from the cluster's source.
+    Listed,
+}
+
+impl ClusterData {
+    pub(super) fn of(cluster: &TrackedCluster) -> ClusterData {
+        if !cluster.is_synced {
+            ClusterData::Missing
+        } else if cluster.snapshot_time().is_some() {
+            ClusterData::Restored
+        } else {
+            ClusterData::Listed
+        }
+    }
+}
+
 impl DriverStatus {
-    /// Returns the names of the clusters that have not synced.
-    pub fn unsynced_clusters(&self) -> Vec<Label> {
-        self.lock().clusters.iter().filter(|cluster| !cluster.is_synced).map(|cluster| cluster.name.clone()).collect()
+    /// Returns the name of each cluster, and the origin of its objects.
+    pub fn cluster_data(&self) -> Vec<(Label, ClusterData)> {
+        self.lock().clusters.iter().map(|cluster| (cluster.name.clone(), cluster.data)).collect()
     }
 
     /// Returns the status of a cluster's source.

@@ -108,16 +108,18 @@ impl TrackedClusters {
         cluster: ClusterId,
         kinds: Vec<ObjectKind>,
         written: Timestamp,
+        was_unresponsive: bool,
         publisher: &mut Publisher,
     ) {
         let state = &mut self.0[cluster.index()];
         state.restored_kinds = kinds;
         state.snapshot_written = written;
-        publisher.set_from_snapshot(cluster, true);
+        state.is_unresponsive = was_unresponsive;
+        state.apply_to(cluster, publisher);
     }
 
-    /// Records that all objects of a kind were listed. Once this holds for all kinds, no data from the snapshot is left.
-    pub fn set_listed(&mut self, cluster: ClusterId, kind: ObjectKind, publisher: &mut Publisher) {
+    /// Records that all objects of a kind were listed. Reports whether they were the last ones from the snapshot.
+    pub fn set_listed(&mut self, cluster: ClusterId, kind: ObjectKind, publisher: &mut Publisher) -> bool {
         let state = &mut self.0[cluster.index()];
         state.has_listed_directives |= kind == ObjectKind::Directive;
         let is_last = state.restored_kinds == [kind];
@@ -129,9 +131,11 @@ impl TrackedClusters {
                 "all objects listed, data from the snapshot no longer used"
             );
         }
+        is_last
     }
 
-    /// Marks a cluster as unresponsive if its API server has sent nothing for 60 s, and clears the mark otherwise.
+    /// Marks a cluster as unresponsive if its API server has sent nothing for 60 s, and clears the mark otherwise. Reports
+    /// whether the mark has changed.
     pub fn check_responsiveness(
         &mut self,
         cluster: ClusterId,
@@ -139,14 +143,15 @@ impl TrackedClusters {
         now: Moment,
         index: &Index,
         publisher: &mut Publisher,
-    ) {
-        // An unsynced cluster has no state to distrust.
-        let is_unresponsive = now >= last_contact.unwrap_or_default() + UNRESPONSIVE_AFTER
-            && index.is_synced(cluster)
-            && publisher.config().cluster(cluster).is_watched();
+    ) -> bool {
         let state = &mut self.0[cluster.index()];
+        // Only a contact ends a silence that began before the snapshot.
+        let is_silent = now >= last_contact.unwrap_or_default() + UNRESPONSIVE_AFTER
+            || (last_contact.is_none() && state.is_unresponsive);
+        // An unsynced cluster has no state to distrust.
+        let is_unresponsive = is_silent && index.is_synced(cluster) && publisher.config().cluster(cluster).is_watched();
         if state.is_unresponsive == is_unresponsive {
-            return;
+            return false;
         }
         state.is_unresponsive = is_unresponsive;
         publisher.set_unresponsive(cluster, is_unresponsive);
@@ -156,6 +161,7 @@ impl TrackedClusters {
         } else {
             info!(cluster = %name, "API server responsive again");
         }
+        true
     }
 
     /// Records the number of services that the cluster's peer keeps ready, because most of them became unready at once.

@@ -59,7 +59,8 @@ pub enum Action {
     Resolve(Lookup),
     /// Write a new snapshot of the cluster soon.
     SaveSnapshot(ClusterId),
-    /// Update the server's status, because more clusters [are synced](super::TrackedCluster::is_synced) now.
+    /// Update the server's status, because a cluster [is synced](super::TrackedCluster::is_synced) now, or no longer
+    /// uses its snapshot.
     ReportSynced,
     /// Count in the metrics that an update of this cluster exceeded a size limit, such as the number of objects.
     CountExceededLimit(ClusterId),
@@ -84,8 +85,11 @@ pub struct NewSettings {
 }
 
 /// Objects of a cluster as an earlier process has saved them.
+#[derive(Default)]
 pub struct RestoredCluster {
     pub written: Timestamp,
+    /// True if the cluster was unresponsive. It stays so until its first contact.
+    pub was_unresponsive: bool,
     pub hostnames: ResolvedHostnames,
     pub objects: Vec<Object>,
     /// Services that are not ready, because their EndpointSlices did not arrive in time.

@@ -189,6 +189,25 @@ fn a_cluster_without_contact_is_unresponsive_until_the_next_contact() {
     assert_eq!(check(&mut control, [recent, recent, None]), [false; 3]);
 }
 
+#[test]
+fn a_cluster_that_was_unresponsive_before_a_restart_stays_so_until_its_first_contact() {
+    let source = ClusterSource::Kubeconfig { file: Some("kubeconfig".into()), context: None };
+    let clusters =
+        ["silent", "other"].map(|name| ClusterConfig { source: source.clone(), ..ClusterConfig::named(name) });
+    let (publisher, _) = Publisher::new(Arc::new(Config::with_clusters(clusters.into())), &[], 0);
+    let mut control = Control::new(publisher, Environment::default());
+    for (cluster, was_unresponsive) in [(ClusterId(0), true), (ClusterId(1), false)] {
+        let snapshot = RestoredCluster { was_unresponsive, ..RestoredCluster::default() };
+        control.send(Event::Restored(cluster, snapshot));
+        control.send(Event::Contact(cluster, None));
+    }
+    assert_eq!(control.flags("signpost_cluster_unresponsive"), [true, false]);
+
+    let actions = control.send(Event::Contact(ClusterId(0), Some(Moment::default())));
+    assert_eq!(control.flags("signpost_cluster_unresponsive"), [false, false]);
+    assert!(actions.iter().any(|action| matches!(action, Action::SaveSnapshot(ClusterId(0)))));
+}
+
 /// Returns a list of load balancers with these numbers. Each address contains the number of the cluster.
 fn load_balancers(cluster: u8, numbers: std::ops::Range<usize>) -> Update {
     let object = |n: usize| {

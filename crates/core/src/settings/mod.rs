@@ -55,7 +55,7 @@ pub use self::registered::{ClusterSecrets, Credentials, Registration, Registrati
 pub use self::scope::ClusterScope;
 pub use self::source::ClusterSource;
 pub use self::tls::{Protocol, TlsSettings};
-use self::values::{cidr, default_label, is_not, socket_address};
+use self::values::{cidr, default_label, host_and_port, is_not, socket_address};
 pub use self::zone::{AnswerMode, BalancerNameMode, DnssecConfig, FamilyRule, Schema, ServiceConfig, ZoneConfig};
 use crate::dns::names::Name;
 use crate::model::{ClusterId, CookieSecret, CookieSecrets, FederatedKey, HostName, Label, View, ViewRule};
@@ -111,6 +111,8 @@ pub struct Config {
     pub namespace: Label,
     /// Directory of the clusters' snapshots, which the next process reads at its start; `None`: no snapshots.
     pub state_directory: Option<PathBuf>,
+    /// Admin address (`HOST:PORT`) of the instances from which a start without snapshots copies them; `None`: no copy.
+    pub copy_state_from: Option<String>,
     /// Settings of the query log; `None`: disabled.
     pub query_log: Option<QueryLogConfig>,
     /// Secrets for DNS cookies.
@@ -263,6 +265,15 @@ impl Limits {
     }
 }
 
+/// Reads `copyFrom` of the section `state`.
+fn read_copy_source(state: &Key<'_>) -> Option<String> {
+    let at = state.key("copyFrom");
+    let address =
+        at.parse(|text| if text == "none" { Ok(None) } else { host_and_port(text, DEFAULT_ADMIN_PORT).map(Some) })??;
+    at.report_if(!state.key("directory").is_set(), "the copies need `state.directory`");
+    Some(address)
+}
+
 /// Reads the secrets for DNS cookies. After an error it returns zeros, which are never used: the configuration is rejected.
 fn read_cookie_secrets(at: &Key<'_>) -> CookieSecrets {
     let file = at.key("secretFile");
@@ -358,6 +369,7 @@ impl Config {
             peering: peers.serving,
             namespace,
             state_directory: state.key("directory").checked_path(PathKind::OptionalDirectory, "the state directory"),
+            copy_state_from: read_copy_source(&state),
             query_log: at.section("queryLog").map(|at| QueryLogConfig::read(&at)),
             cookie_secrets: read_cookie_secrets(&at.key("cookies")),
             rate_limit: RateLimitConfig::read(&at.key("rateLimit")),

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::net::SocketAddr;
-use std::num::NonZeroU16;
 
-use super::values::{earlier_use, is_not, socket_address};
+use super::values::{earlier_use, host_and_port, socket_address};
 use super::{ClusterConfig, ClusterSource, Key, ZoneConfig};
 use crate::dns::names::Name;
-use crate::model::{ClusterId, Label, is_host_name};
+use crate::model::{ClusterId, Label};
 
 /// Port on which an instance serves its peers by default.
 const DEFAULT_PORT: u16 = 8057;
@@ -105,7 +104,10 @@ impl PeerEntry {
                     readers.insert(key.clone(), name);
                 }
             }
-            let address = peer.key("address").if_set().map(|at| at.parse(peer_address).unwrap_or_default());
+            let address = peer
+                .key("address")
+                .if_set()
+                .map(|at| at.parse(|text| host_and_port(text, DEFAULT_PORT)).unwrap_or_default());
             listed.push(PeerEntry { cluster, path: entry.path.clone(), address, keys });
         }
         (listed, readers)
@@ -197,16 +199,4 @@ fn public_key(text: &str) -> Result<String, String> {
         return Err(format!("expected a public key from `signpost keys peer`: 60 characters, {PUBLIC_KEY_PREFIX}..."));
     }
     Ok(text.to_owned())
-}
-
-fn peer_address(text: &str) -> Result<String, String> {
-    let lower = text.to_ascii_lowercase();
-    let (host, port) = lower.rsplit_once(':').unwrap_or_default();
-    let is_name = is_host_name(host.strip_suffix('.').unwrap_or(host)) && host.contains(char::is_alphabetic);
-    let is_ip = socket_address(text).is_ok_and(|address| !address.ip().is_unspecified());
-    if is_ip || (is_name && port.parse::<NonZeroU16>().is_ok()) {
-        Ok(lower)
-    } else {
-        Err(is_not(text, "an IP address or a host name with a port, as in 192.0.2.1:8057"))
-    }
 }

@@ -4,13 +4,14 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use ipnet::IpNet;
 
 use super::Key;
 use crate::dns::names::Name;
-use crate::model::{Label, are_labels};
+use crate::model::{Label, are_labels, is_host_name};
 use crate::text::{MAX_QUOTED, clip};
 
 /// Returns a value for an error message: in quotes, without control characters, and shortened.
@@ -125,6 +126,19 @@ pub fn socket_address(text: &str) -> Result<SocketAddr, String> {
         return Err(format!("{text:.80} is IPv4 written as IPv6: write it as IPv4"));
     }
     Ok(address)
+}
+
+/// Parses `HOST:PORT` with an IP address or a host name, and returns it in lower case. The error suggests `usual_port`.
+pub(super) fn host_and_port(text: &str, usual_port: u16) -> Result<String, String> {
+    let lower = text.to_ascii_lowercase();
+    let (host, port) = lower.rsplit_once(':').unwrap_or_default();
+    let is_name = is_host_name(host.strip_suffix('.').unwrap_or(host)) && host.contains(char::is_alphabetic);
+    let is_ip = socket_address(text).is_ok_and(|address| !address.ip().is_unspecified());
+    if is_ip || (is_name && port.parse::<NonZeroU16>().is_ok()) {
+        Ok(lower)
+    } else {
+        Err(is_not(text, &format!("an IP address or a host name with a port, as in 192.0.2.1:{usual_port}")))
+    }
 }
 
 /// Parses a CIDR without host bits.

@@ -57,11 +57,9 @@ impl Instance {
         for cluster in (0..3).rev() {
             let snapshot = RestoredCluster {
                 written,
-                hostnames: Default::default(),
                 objects: ready_objects(cluster),
-                overdue: Vec::new(),
-                health: Vec::new(),
                 waits: self.control.saved_waits(ClusterId(cluster)),
+                ..RestoredCluster::default()
             };
             next.control.send(Event::Restored(ClusterId(cluster), snapshot));
         }
