@@ -114,7 +114,7 @@ fn admitted(object: &Value, port: &str) -> Vec<Value> {
 }
 
 #[test]
-fn only_the_monitoring_namespace_may_reach_the_admin_port() {
+fn only_the_monitoring_namespace_and_the_own_pods_may_reach_the_admin_port() {
     let from = |names: &[&str]| -> Value {
         let selector = |name| json!({"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}});
         names.iter().map(selector).collect()
@@ -124,15 +124,20 @@ fn only_the_monitoring_namespace_may_reach_the_admin_port() {
         documents(text).into_iter().find(is_wanted).unwrap_or_else(|| panic!("no policy {name}"))
     };
     let text = chart(INTERNAL);
-    assert_eq!(admitted(&policy(&text, "signpost"), "admin"), [from(&["monitoring"])]);
+    let own_pods = json!([{"podSelector": policy(&text, "signpost")["spec"]["podSelector"]}]);
+    assert_eq!(admitted(&policy(&text, "signpost"), "admin"), [own_pods.clone(), from(&["monitoring"])]);
     assert_eq!(admitted(&policy(&text, "signpost"), "dns-udp"), [Value::Null], "queries come from everywhere");
     let configured = |namespace: &str| {
         let value = format!("chart.monitoring.namespace={namespace}");
         let text = try_chart(INTERNAL, &["--set", &value]).unwrap_or_else(|output| panic!("{output}"));
         admitted(&policy(&text, "signpost"), "admin")
     };
-    assert_eq!(configured("prometheus"), [from(&["prometheus"])]);
-    assert_eq!(configured(""), [] as [Value; 0]);
+    assert_eq!(configured("prometheus"), [own_pods.clone(), from(&["prometheus"])]);
+    assert_eq!(configured(""), [own_pods]);
+    for service in documents(&chart(PUBLIC)).iter().filter(|object| object["kind"] == "Service") {
+        let has_admin_port = service["spec"]["ports"].as_array().expect("ports").iter().any(|p| p["port"] == 8055);
+        assert_eq!(has_admin_port, service["spec"]["type"] == "ClusterIP", "{service}");
+    }
     for text in [federation_base(), federation_chart()] {
         assert_eq!(admitted(&policy(&text, "signpost-federate"), "admin"), [from(&["monitoring", "signpost"])]);
         assert_eq!(admitted(&policy(&text, "etcd"), "metrics"), [from(&["monitoring"])]);
@@ -385,7 +390,10 @@ fn values_end_up_in_the_deployed_objects() {
     };
     // Votes are written to the release's namespace, for which the roles grant permissions.
     assert_eq!(config(INTERNAL, &["--namespace", "dns"])["namespace"], "dns");
+    assert_eq!(config(INTERNAL, &["--namespace", "dns"])["state"]["copyFrom"], "signpost.dns.svc:8055");
     // Explicit values override the defaults.
+    let state = config(INTERNAL, &["--set", "state.copyFrom=none,state.directory=here"])["state"].take();
+    assert_eq!(state, json!({"copyFrom": "none", "directory": "/var/lib/signpost/state"}));
     let given = config(INTERNAL, &["--set", "limits.lameDuck=9s,limits.objectsPerCluster=2000000"]);
     assert_eq!(given["limits"], json!({"lameDuck": "9s", "objectsPerCluster": 2_000_000}));
     let given = config(INTERNAL, &["--set", "zones[0].internalMode=ordered,listeners[0].addresses={0.0.0.0:8053}"]);

@@ -10,6 +10,7 @@
 #   internalMode of each zone: nearest.
 #   namespace: the namespace of the release. Use the same one in all clusters.
 #   state.directory and downloaded databases: a volume that lasts as long as the pod, unless the path is absolute.
+#   state.copyFrom: the Service signpost, so that a new pod starts with the snapshots of a running one.
 #
 # Helm reads off, on and NO as booleans, so write these words in quotes.
 chart:

@@ -32,8 +32,10 @@
   {{- $_ := set $config "peering" (dict "key" "/etc/signpost-peer/peer.key" "address" "0.0.0.0:8057") -}}
 {{- end -}}
 {{- $_ := set $config "limits" (default dict $config.limits) -}}
+{{- $_ := set $config "state" (default dict $config.state) -}}
 {{- if eq $chart.mode "serve" -}}
   {{- include "signpost.addListeners" (list $config $chart $own) -}}
+  {{- $_ := set $config.state "copyFrom" (default (printf "signpost.%s.svc:8055" .Release.Namespace) $config.state.copyFrom) -}}
 {{- else if not $config.publish -}}
   {{- fail "publish: the mode publish needs this section" -}}
 {{- else if eq $role "member" -}}
@@ -127,8 +129,8 @@
     {{- $_ := set $cluster "kubeconfig" (set $settings "file" $path) -}}
   {{- end -}}
 {{- end -}}
-{{- if not (isAbs (default "" ($config.state).directory)) -}}
-  {{- $_ := set $config "state" (dict "directory" "/var/lib/signpost/state") -}}
+{{- if not (isAbs (default "" $config.state.directory)) -}}
+  {{- $_ := set $config.state "directory" "/var/lib/signpost/state" -}}
 {{- end -}}
 {{- end }}
 

@@ -164,9 +164,11 @@ spec:
               port: admin
             periodSeconds: 2
             failureThreshold: 450
+          # Kubernetes takes a terminating Pod out of the Services by itself. While the probe succeeds, kube-proxy still
+          # uses the Pod on a node that has no other, until the load balancer has noticed.
           readinessProbe:
             httpGet:
-              path: /readyz
+              path: /readyz?whileStopping
               port: admin
             periodSeconds: 2
             failureThreshold: 1
@@ -229,7 +231,7 @@ spec:
             secretName: {{ .Values.chart.peer.secret }}
             defaultMode: 288 # 0440
         {{- end }}
-        # Snapshots survive a restart of the container, but not of the Pod.
+        # Snapshots survive a restart of the container. A new Pod copies those of a running one.
         - name: state
           emptyDir:
             sizeLimit: {{ .Values.chart.stateSize }}

@@ -1,8 +1,8 @@
 {{- include "signpost.prepare" . -}}
 {{- if and (not .Values.chart.servicesOnly) .Values.chart.networkPolicy.create }}
-# Accepts queries from everywhere, and requests to the admin port from one namespace, because the status page shows
-# all names and addresses. The probes of the kubelet and `kubectl port-forward` are always possible. Egress is not
-# restricted, because Signpost connects to API servers and load balancers with arbitrary addresses.
+# Accepts queries from everywhere, and requests to the admin port from one namespace and from Signpost's own Pods, because
+# that port shows all names and addresses. The probes of the kubelet and `kubectl port-forward` are always possible. Egress
+# is not restricted, because Signpost connects to API servers and load balancers with arbitrary addresses.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -32,6 +32,14 @@ spec:
         - port: public-tcp
           protocol: TCP
         {{- end }}
+    # New Pods copy the snapshots of running ones.
+    - from:
+        - podSelector:
+            matchLabels:
+              {{- include "signpost.selector" . | nindent 14 }}
+      ports:
+        - port: admin
+          protocol: TCP
     {{- if and .Values.acme .Values.chart.networkPolicy.acmeNamespaces }}
     - from:
         {{- range .Values.chart.networkPolicy.acmeNamespaces }}

@@ -44,5 +44,12 @@ spec:
       port: 53
       targetPort: {{ $port }}-tcp
       protocol: TCP
+    {{- if not $isPublic }}
+    # Port from which new Pods copy the snapshots of running ones.
+    - name: admin
+      port: 8055
+      targetPort: admin
+      protocol: TCP
+    {{- end }}
 {{- end }}
 {{- end }}
