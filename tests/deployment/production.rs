@@ -4,6 +4,7 @@ mod changes;
 mod clients;
 mod game_day;
 mod monitoring;
+mod pods;
 mod readme;
 
 use std::net::{Ipv4Addr, TcpListener};

@@ -9,10 +9,18 @@ use signpost_testkit::validators::Validators;
 
 use super::{CART, run_in_pod};
 
+/// The wget of busybox tries only the first address and repeats nothing, so it hides no failure. Its error has "Connecting to"
+/// if the lookup has succeeded.
+const WGET: &str = "wget -Y off -O -";
+/// curl 7.88 tries the next address after half of this time limit, and needs a further second to notice that connection.
+const CURL: &str = "curl --silent --show-error --fail --connect-timeout 4";
+
 /// Client that sends five requests per second, until its pod or its process ends.
 pub enum Client<'w> {
     /// Client in a pod, which asks its cluster's CoreDNS.
     Pod(&'w Node),
+    /// Client with the network and the resolver of a pod. It tries the next address of an answer if one fails.
+    Curl(&'w Node),
     /// Client on the Internet, which asks a validating resolver.
     Internet(Process),
 }
@@ -35,18 +43,31 @@ pub fn uptime() -> Duration {
 
 impl<'w> Client<'w> {
     pub fn start_in_pod(node: &'w Node) -> Client<'w> {
-        run_in_pod(node, &format!("({}) </dev/null >/requests.log 2>&1 &", script())).expect("the pod runs");
+        run_in_pod(node, &format!("({}) </dev/null >/requests.log 2>&1 &", script(WGET))).expect("the pod runs");
         Client::Pod(node)
     }
 
+    /// Starts the node's curl in the network namespace of the pod `client`.
+    pub fn start_curl(node: &'w Node) -> Client<'w> {
+        fs::write(node.disk().join("lib/curl.sh"), script(CURL)).expect("the node's disk is writable");
+        node.run(
+            "cd /var/lib; echo 'nameserver 10.96.0.10' >curl.resolv.conf
+             pod=$(pgrep --oldest --full '^/busybox sh -c sleep inf')
+             nsenter --target $pod --net unshare --mount sh -c \
+                 'mount --bind curl.resolv.conf /etc/resolv.conf; exec busybox sh curl.sh' </dev/null >curl.log 2>&1 &",
+        );
+        Client::Curl(node)
+    }
+
     pub fn start_on_internet(internet: &Validators) -> Client<'w> {
-        internet.sandbox.write("client.sh", &script());
+        internet.sandbox.write("client.sh", &script(WGET));
         Client::Internet(internet.sandbox.spawn("client", "busybox sh client.sh"))
     }
 
     pub fn name(&self) -> String {
         match self {
             Client::Pod(node) => format!("the pod in {}", node.name),
+            Client::Curl(node) => format!("curl in {}", node.name),
             Client::Internet(_) => "the client on the Internet".to_owned(),
         }
     }
@@ -55,10 +76,19 @@ impl<'w> Client<'w> {
     pub fn requests(&self) -> Vec<Request> {
         let log = match self {
             Client::Pod(node) => run_in_pod(node, "cat /requests.log").expect("the pod runs"),
+            Client::Curl(node) => fs::read_to_string(node.disk().join("lib/curl.log")).unwrap_or_default(),
             Client::Internet(process) => fs::read_to_string(process.log_file()).expect("the log is readable"),
         };
         // The last line can be incomplete.
         log.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')).map(parse_request).collect()
+    }
+}
+
+impl Drop for Client<'_> {
+    fn drop(&mut self) {
+        if let Client::Curl(node) = self {
+            let _ = node.try_run("pkill --full '^busybox sh curl.sh'");
+        }
     }
 }
 
@@ -68,14 +98,13 @@ impl Request {
     }
 }
 
-/// Returns a script for busybox. Its wget tries only the first address and repeats nothing, so it hides no failure. A
-/// request that hangs does not delay the next ones. The error of a request has "Connecting to" if the lookup has succeeded.
-fn script() -> String {
+/// Returns a script for busybox that sends requests with `program`. A request that hangs does not delay the next ones.
+fn script(program: &str) -> String {
     format!(
         "request() {{
             read -r start _ </proc/uptime
-            messages=wget.$start
-            page=$({{ timeout 5 wget -Y off -O - http://{CART}; }} 2>$messages) && result=served || result=failed
+            messages=messages.$start
+            page=$({{ timeout 5 {program} http://{CART}; }} 2>$messages) && result=served || result=failed
             read -r end _ </proc/uptime
             [ $result = served ] || page=$(cat $messages)
             echo $start $end $result $page

@@ -1,5 +1,6 @@
 //! Game day: the operator installs Signpost in two clusters, and users send requests during failures and maintenance.
 
+use std::thread;
 use std::time::Duration;
 
 use signpost_testkit::image::Image;
@@ -9,7 +10,7 @@ use signpost_testkit::{check_equal, wait_for};
 
 use self::Expect::{Failover, NoFailure, Yield};
 use super::clients::{Client, Request, uptime};
-use super::{CART, DEADLINE, IMAGE, World, add_ingress, cart_address, documented_commands};
+use super::{CART, DEADLINE, IMAGE, World, add_ingress, cart_address, documented_commands, pods, wait_for_forwarding};
 
 /// TTL of the application's name. With the shortest one, caches hide the fewest wrong answers and lost queries.
 pub const TTL: Duration = Duration::from_secs(5);
@@ -22,6 +23,8 @@ const TTL_ROUNDING: Duration = Duration::from_secs(1);
 /// Time for which all requests must reach the expected cluster before the next event. It is longer than the TTL
 /// and than the timeout of a request.
 const STEADY: Duration = Duration::from_secs(8);
+/// Time for which a cluster has no pod of Signpost.
+const WITHOUT_PODS: Duration = Duration::from_secs(60);
 /// Duration above which a request is listed in the message of a failure.
 const SLOW: Duration = Duration::from_millis(500);
 
@@ -57,8 +60,14 @@ fn requests_fail_only_until_a_failure_is_detected_and_the_ttl_ends() {
     let mut users = Users { clients, checked: [0; 3] };
     users.observe("normal operation", AT_HOME);
 
+    let curl = Client::start_curl(oregon);
+    wait_for("a request of curl", DEADLINE, || {
+        check_equal(curl.requests().iter().any(|r| r.is_served_by("oregon")), true)
+    });
     kill_application(oregon);
+    let killed = uptime();
     users.observe("the pods in oregon die", [NoFailure("berlin"), Failover("berlin"), Failover("berlin")]);
+    check_next_address(curl, killed);
     oregon.kubectl(&["-n", "shop", "scale", "deployment/cart", "--replicas=1"]);
     users.observe("the pods return", AT_HOME);
 
@@ -74,6 +83,8 @@ fn requests_fail_only_until_a_failure_is_detected_and_the_ttl_ends() {
     oregon.cut_off();
     let failed = users.observe("oregon is cut off", [NoFailure("berlin"), NoFailure("oregon"), Failover("berlin")]);
     assert!(failed > 0, "the clients do not notice failures");
+    pods::replace_during_outage(&world, berlin);
+    users.observe("the pods in berlin are replaced", [NoFailure("berlin"), NoFailure("oregon"), NoFailure("berlin")]);
     oregon.reconnect();
     users.observe("oregon returns", AT_HOME);
     forget_unanswered_connections(oregon);
@@ -88,6 +99,14 @@ fn requests_fail_only_until_a_failure_is_detected_and_the_ttl_ends() {
 
     upgrade(&world);
     users.observe("Signpost is upgraded", AT_HOME);
+
+    pods::end_all(&world, berlin);
+    thread::sleep(WITHOUT_PODS - STEADY);
+    // The resolver to which berlin's CoreDNS falls back is near oregon.
+    users.observe("berlin has no pod of Signpost", [NoFailure("oregon"); 3]);
+    pods::scale(berlin, 2);
+    users.observe("the pods of Signpost return", AT_HOME);
+    wait_for_forwarding(berlin);
 }
 
 fn install_and_delegate(world: &World) {
@@ -117,6 +136,16 @@ fn check_both_name_servers(world: &World, expected: &Node) {
 /// Kills the web server without warning, and keeps Kubernetes from replacing it.
 fn kill_application(node: &Node) {
     node.run("pkill -KILL -f '^/busybox httpd'; kubectl -n shop scale deployment/cart --replicas=0");
+}
+
+/// Checks that `curl` has lost no request since the local pods were `killed`, because the answers for pods also have the
+/// other cluster (`internalMode: ordered`).
+fn check_next_address(curl: Client<'_>, killed: Duration) {
+    let requests = Vec::from_iter(curl.requests().into_iter().filter(|request| request.start > killed));
+    println!("the pods in oregon die: {}: {} requests", curl.name(), requests.len());
+    // The kubelet can restart the killed container before its pod is deleted, so oregon may serve a few more.
+    assert!(requests.iter().all(|request| request.result.is_ok()), "{requests:#?}");
+    assert!(requests.last().is_some_and(|request| request.is_served_by("berlin")), "{requests:#?}");
 }
 
 /// Deletes the conntrack entries of connections that got no reply. For two minutes, each would send a new connection with the
