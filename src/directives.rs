@@ -3,6 +3,7 @@
 //! A directive is an object in the cluster that it is about, so all instances read it. The commands ask the
 //! running server before and after they write it, so that a directive without effect is an error.
 
+mod clocks;
 mod confirmation;
 mod failure;
 mod identity;

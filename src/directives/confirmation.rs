@@ -7,15 +7,17 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
+use signpost_core::directives::MAX_DIRECTIVES_PER_CLUSTER;
 use signpost_core::model::{FederatedKey, count_of};
 use signpost_core::settings::{ClusterConfig, Config};
 
+use super::clocks::describe_wrong_clocks;
 use super::failure::describe_rollout;
 use super::target::nearest_names;
 use crate::admin::client::Server;
 use crate::report::directives::{ClusterDirectives, DirectiveStatus, DirectivesRequest};
 use crate::report::drain_impact::DrainImpact;
-use crate::source::directive::{DirectiveData, start};
+use crate::source::directive::{DirectiveData, read, start};
 use crate::source::directive_namespace;
 
 /// Pause between two requests that ask the running server whether it has applied the directive.
@@ -95,66 +97,92 @@ impl Confirmation<'_> {
         Ok(())
     }
 
-    /// Waits until the running server has applied the directive `name` (such as a drain) with the content `data`. If `data`
-    /// is `None`, waits for the directive's deletion. Returns the directive's state as text for the user.
+    /// Waits until the running server and all voters have applied the directive `name` (such as a drain) with the content
+    /// `data`. If `data` is `None`, waits for the directive's deletion. Returns the directive's state as text for the user.
     pub fn wait(&self, name: &str, data: Option<&DirectiveData>, timeout: Duration) -> Result<String, String> {
         let start = Instant::now();
         loop {
-            let reason = match self.ask() {
-                Ok(known) => match progress(&known, name, data, Timestamp::now()) {
-                    Ok(state) if known.lagging_voters.is_empty() => return Ok(state),
-                    Ok(_) => {
-                        let lagging = known.lagging_voters.join(", ");
-                        format!("it has applied the change, but the ballots of {lagging} do not show it")
-                    }
-                    Err(reason) => reason.to_owned(),
-                },
-                Err(error) => error,
+            let known = self.ask().map_err(Obstacle::NotArrived);
+            let obstacle = match known.and_then(|known| progress(&known, name, data, Timestamp::now())) {
+                Ok(state) => return Ok(state),
+                Err(obstacle) => obstacle,
             };
             if start.elapsed() >= timeout {
                 let cluster = &self.cluster.name;
                 let server = self.server;
-                let is_for_pods = server.pod().is_some();
-                let mut advice = String::new();
-                if self.config.has_peers() || is_for_pods {
-                    let rollout = describe_rollout(&self.config.path, is_for_pods);
-                    advice = format!("; if a cluster is dead or cut off, set its `weight: 0` and run {rollout}");
-                }
+                let reason = self.describe(obstacle);
                 return Err(format!(
-                    "the change is written to {cluster}, but {server} has not confirmed it within {timeout:?}: \
-                     {reason}{advice}"
+                    "the change is written to {cluster}, but {server} has not confirmed it within {timeout:?}: {reason}"
                 ));
             }
             sleep(POLL_INTERVAL);
         }
     }
+
+    fn describe(&self, obstacle: Obstacle) -> String {
+        let is_for_pods = self.server.pod().is_some();
+        match obstacle {
+            Obstacle::NotArrived(reason) if self.config.has_peers() || is_for_pods => {
+                let rollout = describe_rollout(&self.config.path, is_for_pods);
+                format!("{reason}; if a cluster is dead or cut off, set its `weight: 0` and run {rollout}")
+            }
+            Obstacle::NotArrived(reason) | Obstacle::NoEffect(reason) => reason,
+        }
+    }
 }
 
-/// Checks whether the server's report `known` shows that the directive `name` is applied with the content `data` (`None`:
-/// deleted). `Ok` has the directive's state, and `Err` the reason to keep waiting, both as text for the user.
+/// Reason why a change is not confirmed, as text for the user.
+#[derive(Debug, PartialEq, Eq)]
+enum Obstacle {
+    /// The change has not reached the answers of an instance, or nothing shows that it has.
+    NotArrived(String),
+    /// An instance gets the directive, but does not follow it.
+    NoEffect(String),
+}
+
+/// Checks whether the server's report `known` shows that all instances apply the directive `name` with the content `data`
+/// (`None`: deleted). Returns the directive's state as text for the user.
 fn progress(
     known: &ClusterDirectives,
     name: &str,
     data: Option<&DirectiveData>,
     now: Timestamp,
-) -> Result<String, &'static str> {
+) -> Result<String, Obstacle> {
     let current = known.directives.iter().find(|directive| directive.name == name).map(|directive| &directive.status);
     let is_read = match (current, data) {
         (Some(current), Some(data)) => is_same(current, data),
         (None, None) => true,
         (Some(_), None) | (None, Some(_)) => false,
     };
+    if !is_read && current.is_none() && known.directives.len() >= MAX_DIRECTIVES_PER_CLUSTER {
+        return Err(Obstacle::NoEffect(format!(
+            "it ignores more than {MAX_DIRECTIVES_PER_CLUSTER} directives of one cluster; delete those that have ended, \
+             and repeat the command"
+        )));
+    }
     if !is_read {
-        return Err("it has not read the change yet; its status shows the connection to the cluster");
+        let reason = "it has not read the change yet; its status shows the connection to the cluster";
+        return Err(Obstacle::NotArrived(reason.to_owned()));
     }
     if !known.is_applied {
-        return Err("it has read the change, but is still computing answers");
+        return Err(Obstacle::NotArrived("it has read the change, but is still computing answers".to_owned()));
     }
-
-    let from: Option<Timestamp> = data.and_then(|data| data.get("from")?.parse().ok());
-    let starts_later = from.is_some_and(|from| from > now);
-    if !starts_later && current.is_some_and(|current| current.phase == "scheduled") {
-        return Err("it has read the change, but its clock is behind, so the directive starts later");
+    // An instance reads its clock again when a directive arrives, so only the ballots after that have the right one.
+    if !known.lagging_voters.is_empty() {
+        return Err(Obstacle::NotArrived(format!(
+            "it has applied the change, but the ballots of {} do not show it; `signpost status` there shows whether they \
+             can read the cluster's directives",
+            known.lagging_voters.join(", ")
+        )));
+    }
+    if let Some(data) = data {
+        let directive = read(data).expect("the directive was validated before it was written");
+        if let Some(reason) = describe_wrong_clocks(known, &directive, now) {
+            return Err(Obstacle::NoEffect(reason));
+        }
+        if directive.until.is_some_and(|until| until <= now) {
+            return Err(Obstacle::NoEffect("the directive has ended in the meantime; use a later --until".to_owned()));
+        }
     }
 
     let fails_open = known.service.as_ref().is_some_and(|service| service.fails_open);
@@ -178,9 +206,83 @@ fn is_same(status: &DirectiveStatus, data: &DirectiveData) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::num::NonZeroU8;
+    use std::sync::Arc;
+
+    use jiff::SignedDuration;
     use serde_json::json;
+    use signpost_core::control::{Action, Control, Environment, Event};
+    use signpost_core::index::{Object, ObjectKey, Update};
+    use signpost_core::model::health::Ballot;
+    use signpost_core::model::{ClusterId, Moment};
+    use signpost_core::settings::{HealthConfig, ProbeThresholds, QuorumConfig};
+    use signpost_core::table::Publisher;
+    use signpost_core::test_support::label;
 
     use super::*;
+    use crate::report::Inspector;
+    use crate::source::status::SourceStatus;
+
+    /// Time since their start at which the instances write their ballots.
+    const SENT: Moment = Moment(Duration::from_secs(2));
+
+    /// Starts an instance of the voters `a` and `b` at the time `clock`, and gives it a directive for `a`. Returns its ballot.
+    fn start_instance(cluster: u16, clock: Timestamp, data: Option<&DirectiveData>) -> (Control, Ballot) {
+        let voter = |name| ClusterConfig { vote_namespace: Some(label("signpost")), ..ClusterConfig::named(name) };
+        let mut config = Config::with_clusters(vec![voter("a"), voter("b")]);
+        let thresholds = ProbeThresholds { fall: NonZeroU8::MIN, rise: NonZeroU8::MIN };
+        config.health =
+            Some(HealthConfig { interval: None, timeout: None, thresholds, quorum: QuorumConfig::Majority });
+        config.own_cluster = Some(ClusterId(cluster));
+        let environment = Environment { started: clock, instance: "r0".into(), ..Environment::default() };
+        let mut control = Control::new(Publisher::new(Arc::new(config), &[], 0).0, environment);
+        if let Some(data) = data {
+            let key = ObjectKey { namespace: "signpost".into(), name: "directive".into() };
+            let update = Update::Apply(Object::Directive(key, read(data).unwrap()));
+            control.handle(Moment::default(), Event::ClusterUpdate(ClusterId(0), update));
+        }
+        while control.pending_work().is_some() {
+            control.handle(Moment::default(), Event::Compile);
+        }
+        let mut actions = control.handle(SENT, Event::Timeout).into_iter();
+        let ballot =
+            actions.find_map(|action| if let Action::WriteBallot(ballot) = action { Some(ballot) } else { None });
+        (control, ballot.unwrap())
+    }
+
+    #[test]
+    fn a_voter_confirms_a_drain_only_if_its_clock_lets_it_apply() {
+        let written: Timestamp = "2026-01-31T18:00:00Z".parse().unwrap();
+        let fields = [("action", "drain"), ("started", "2026-01-31T18:00:00Z"), ("until", "2026-01-31T19:00:00Z")];
+        let data: DirectiveData = fields.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let ballot = |hours, data| start_instance(1, written + SignedDuration::from_hours(hours), data).1;
+        for (ballot, seconds, expected) in [
+            (Some(ballot(0, Some(&data))), 6, r#"Ok("active")"#),
+            (Some(ballot(3, Some(&data))), 6, "the clock of b/r0 is 3h ahead"),
+            (Some(ballot(-3, Some(&data))), 6, "the clock of b/r0 is 3h behind"),
+            (Some(ballot(0, None)), 6, "the ballots of b/r0 do not show it"),
+            // Without a clock in the ballot, only the arrival of the directive can be checked.
+            (Some(Ballot { clock: None, ..ballot(3, Some(&data)) }), 6, r#"Ok("active")"#),
+            (None, 6, r#"Ok("active")"#),
+            (None, 3_601, "has ended in the meantime"),
+        ] {
+            let (mut control, _) = start_instance(0, written, Some(&data));
+            if let Some(ballot) = ballot {
+                control.handle(SENT, Event::ClusterUpdate(ClusterId(1), Update::Apply(Object::Ballot(ballot))));
+            }
+            let now = Moment(Duration::from_secs(seconds));
+            control.handle(now, Event::Timeout);
+            while control.pending_work().is_some() {
+                control.handle(now, Event::Compile);
+            }
+            let source = &SourceStatus::new(Instant::now());
+            let request = DirectivesRequest { cluster: "a".to_owned(), service: None };
+            let known =
+                ClusterDirectives::new(&Inspector { control: &control, sources: vec![source; 2], now }, &request);
+            let result = format!("{:?}", progress(&known, "directive", Some(&data), written + now.0));
+            assert!(result.contains(expected), "{expected}: {result}");
+        }
+    }
 
     #[test]
     fn a_directive_is_confirmed_when_the_answers_reflect_this_version_of_it() {
@@ -194,7 +296,7 @@ mod tests {
             serde_json::from_value(json!({
                 "clusters": ["a"], "isRead": true, "namespace": null, "isDenied": false, "directives": [directive],
                 "service": {"exportedBy": ["a"], "alternatives": [], "failsOpen": directive["failsOpen"] == true},
-                "isApplied": directive["pending"] != true
+                "isApplied": directive["pending"] != true, "clock": directive["clock"]
             }))
             .unwrap()
         };
@@ -208,15 +310,19 @@ mod tests {
             (json!({"name": "directive.shop.cart"}), "has not read"),
             (json!({"reason": "an earlier version"}), "has not read"),
             (json!({"until": "2026-01-31T19:00:00Z"}), "has not read"),
-            (json!({"phase": "scheduled"}), "clock is behind"),
+            (json!({"phase": "scheduled", "clock": "2026-01-31T17:59:58Z"}), "clock of the server is 2s behind"),
         ] {
-            assert!(state(changes.clone()).unwrap_err().contains(part), "{changes}");
+            assert!(format!("{:?}", state(changes.clone()).unwrap_err()).contains(part), "{changes}");
         }
         assert!(progress(&status(json!({})), "directive", None, now).is_err(), "the directive still exists");
         assert_eq!(progress(&status(json!({})), "another", None, now), Ok("confirmed".to_owned()));
         // A start in the future is no sign of a wrong clock.
         let earlier = now - Duration::from_secs(60);
-        let scheduled = status(json!({"phase": "scheduled"}));
+        let scheduled = status(json!({"phase": "scheduled", "clock": earlier}));
         assert_eq!(progress(&scheduled, "directive", Some(&data), earlier), Ok("scheduled".to_owned()));
+
+        let mut full = status(json!({}));
+        full.directives = vec![full.directives[0].clone(); MAX_DIRECTIVES_PER_CLUSTER];
+        assert!(matches!(progress(&full, "another", Some(&data), now), Err(Obstacle::NoEffect(_))));
     }
 }

@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use signpost_core::directives::TrackedDirective;
+use signpost_core::health::AppliedDirectives;
 use signpost_core::index::ObjectKind;
 use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey, HostName, Label, ServiceKey};
 use signpost_core::text::clip;
@@ -48,8 +50,14 @@ pub struct ClusterDirectives {
     pub directives: Vec<NamedDirective>,
     /// True if DNS answers already reflect all of these directives.
     pub is_applied: bool,
-    /// Voters whose ballots do not confirm these directives. It is empty without peers, because all instances then read the
-    /// API server that has stored them.
+    /// Time of day by which the server starts and ends directives.
+    #[serde(default)]
+    pub clock: Option<Timestamp>,
+    /// The same time for each instance whose ballot has it, by `CLUSTER/INSTANCE`.
+    #[serde(default)]
+    pub voter_clocks: BTreeMap<String, Timestamp>,
+    /// Voters that may not have applied these directives: `CLUSTER/INSTANCE` for a ballot that shows other directives, and
+    /// `CLUSTER` for a voter without any ballot.
     #[serde(default)]
     pub lagging_voters: Vec<String>,
 }
@@ -178,29 +186,41 @@ impl ClusterDirectives {
                 .map(|service| service_target(state, id, &service)),
             directives: directives.collect(),
             lagging_voters: lagging_voters(state, id),
-            // A directive for a whole cluster can change more services than are compiled at once.
-            is_applied: state.control.pending_work().is_none() && !state.control.directives().is_due(now),
+            is_applied: state.control.has_applied_directives(now),
+            clock: Some(state.control.clock_at(now)),
+            voter_clocks: voter_clocks(state),
         }
     }
 }
 
-/// Returns the voters that may not have applied the directives of `cluster`. With `weight: 0`, a dead one is excused.
+/// Returns the voters that may not have applied the directives of `cluster`.
 fn lagging_voters(state: &Inspector<'_>, cluster: ClusterId) -> Vec<String> {
     let config = state.control.config();
     let digest = state.control.directives().digest(cluster);
     let Some(health) = state.control.health() else { return Vec::new() };
-    if !config.has_peers() {
-        return Vec::new();
-    }
     let mut lagging = Vec::new();
-    for voter in health.voters() {
-        let has_weight = config.find_cluster(&voter.cluster).is_some_and(|(_, settings)| settings.weight > 0);
-        let is_awaited = voter.ballots > 0 || has_weight;
-        if is_awaited && !health.confirms_directives(&voter.cluster, &config.cluster(cluster).name, digest) {
+    for applied in health.applied_directives(state.now) {
+        if !applied.has_digest(&config.cluster(cluster).name, digest) {
+            lagging.push(describe_instance(&applied));
+        }
+    }
+    // Without peers, the instances of a silent voter still read the API server that has stored the directive. With
+    // `weight: 0`, the operator has declared the voter dead.
+    for voter in health.voters().into_iter().filter(|voter| voter.ballots == 0 && config.has_peers()) {
+        if config.find_cluster(&voter.cluster).is_some_and(|(_, settings)| settings.weight > 0) {
             lagging.push(voter.cluster.to_string());
         }
     }
     lagging
+}
+
+fn voter_clocks(state: &Inspector<'_>) -> BTreeMap<String, Timestamp> {
+    let ballots = state.control.health().into_iter().flat_map(|health| health.applied_directives(state.now));
+    ballots.filter_map(|applied| Some((describe_instance(&applied), applied.clock?))).collect()
+}
+
+fn describe_instance(applied: &AppliedDirectives<'_>) -> String {
+    format!("{}/{}", applied.voter, applied.instance)
 }
 
 fn service_target(state: &Inspector<'_>, cluster: ClusterId, key: &FederatedKey) -> ServiceTarget {

@@ -37,7 +37,7 @@ mod own_targets;
 mod unsynced;
 mod updater;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -253,19 +253,20 @@ impl Control {
         self.queue_services(services.into_iter().collect(), None);
     }
 
-    /// Adds the waits for `returnAfter` and the digests of the applied directives to a ballot of the health monitor.
+    /// Adds the waits for `returnAfter` and the state of the directives to a ballot of the health monitor.
     fn complete_ballot(&self, mut ballot: Ballot) -> Ballot {
         ballot.waits = self.overrides.waits.for_ballot(self.now).map(Into::into);
-        // A digest confirms that the answers follow the directives, so the table must be up to date.
-        ballot.directives = if self.pending_work().is_some() {
-            None
-        } else {
-            let digests = self.config().clusters_with_ids().filter_map(|(id, cluster)| {
-                let digest = self.overrides.directives.digest(id)?;
-                Some((cluster.name.clone(), digest))
-            });
-            Some(digests.collect())
-        };
+        if !self.has_applied_directives(self.now) {
+            return ballot;
+        }
+        let digests = self.config().clusters_with_ids().filter_map(|(id, cluster)| {
+            let digest = self.overrides.directives.digest(id)?;
+            Some((cluster.name.clone(), digest))
+        });
+        let digests = BTreeMap::from_iter(digests);
+        // The same directives have another effect in an instance whose clock is wrong.
+        ballot.clock = (!digests.is_empty()).then(|| self.clock());
+        ballot.directives = Some(digests);
         ballot
     }
 
@@ -293,8 +294,13 @@ impl Control {
 
     /// Returns the time of day of the event that is being handled.
     fn clock(&self) -> Timestamp {
+        self.clock_at(self.now)
+    }
+
+    /// Returns the time of day at `now`, according to the last [`Event::WallClock`].
+    pub fn clock_at(&self, now: Moment) -> Timestamp {
         let (reading, read_at) = self.wall_clock;
-        reading.checked_add(self.now - read_at).unwrap_or(Timestamp::MAX)
+        reading.checked_add(now - read_at).unwrap_or(Timestamp::MAX)
     }
 
     fn cluster_name(&self, cluster: ClusterId) -> &Label {
@@ -733,6 +739,12 @@ impl Control {
 
     pub fn directives(&self) -> &DirectiveTracker {
         &self.overrides.directives
+    }
+
+    /// Reports whether the answers follow the directives. One for a whole cluster can change more services than are compiled
+    /// at once.
+    pub fn has_applied_directives(&self, now: Moment) -> bool {
+        self.pending_work().is_none() && !self.overrides.directives.is_due(now)
     }
 
     pub fn waits(&self) -> &WaitTracker {

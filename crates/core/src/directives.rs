@@ -23,7 +23,7 @@ use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Mo
 use crate::table::MIN_TTL;
 
 /// Limit of directives of one cluster; further ones are ignored.
-const MAX_DIRECTIVES_PER_CLUSTER: usize = 1_000;
+pub const MAX_DIRECTIVES_PER_CLUSTER: usize = 1_000;
 /// Number of steps of a gradual drain; a short drain has fewer because of [`MIN_STEP_INTERVAL`].
 const SHIFT_STEPS: u32 = 50;
 const MIN_STEP_INTERVAL: Duration = Duration::from_secs(1);

@@ -14,7 +14,7 @@ mod witnesses;
 
 pub(crate) use self::targets::BalancerNameLookup;
 pub use self::targets::{probe_spec, probed_ports};
-pub use ballot::{BALLOT_INTERVAL, BALLOT_LIFETIME, VoterStatus, summarize_votes};
+pub use ballot::{AppliedDirectives, BALLOT_INTERVAL, BALLOT_LIFETIME, VoterStatus, summarize_votes};
 pub use monitor::{AddressState, HealthEffects, HealthMonitor, SavedHealth};
 pub use probe::{
     Handshake, Probe, ProbeHistory, ProbeResult, ProbeRules, ProbeState, ProbeTimeouts, ProbeUpdate, ProberCommand,

@@ -7,6 +7,7 @@
 //! `signpost.dev/lost` lists load balancers that the instance no longer reaches: `["192.0.2.1:80"]`.
 //! `signpost.dev/waits` lists the clusters that wait to return: `[{"cluster":"berlin","name":"shop/cart","seconds":540}]`.
 //! `signpost.dev/directives` has a hash of the applied directives of each cluster that has any: `{"berlin":81652731}`.
+//! `signpost.dev/clock` has the time by which the instance starts and ends them: `"2026-01-31T18:00:00Z"`.
 //! `signpost.dev/config` has a hash of the settings that must be equal in all instances: `2739010457`.
 //!
 //! Unknown keys are ignored, so that later versions can add some.
@@ -55,6 +56,7 @@ pub fn ballot_annotations(ballot: &Ballot, cluster: &Label) -> BTreeMap<String, 
         ("latency", json!(&*ballot.latency)),
         ("waits", json!(ballot.waits.as_deref())),
         ("directives", json!(ballot.directives)),
+        ("clock", json!(ballot.clock)),
         ("config", json!(ballot.config)),
     ];
     let values = values.map(|(name, value)| (format!("signpost.dev/{name}"), value.to_string()));
@@ -71,6 +73,7 @@ pub(super) fn ballot(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result
     let latency: LatencyReport = decode_or_omit(&raw.metadata, "latency", omitted);
     let waits: Option<Vec<ListedWait>> = decode_or_omit(&raw.metadata, "waits", omitted);
     let directives = decode_or_omit(&raw.metadata, "directives", omitted);
+    let clock = decode_or_omit(&raw.metadata, "clock", omitted);
     let config = decode_or_omit(&raw.metadata, "config", omitted);
     Ok(Object::Ballot(Ballot {
         instance: raw.metadata.name.as_str().into(),
@@ -79,6 +82,7 @@ pub(super) fn ballot(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result
         latency: latency.into(),
         waits: waits.map(Into::into),
         directives,
+        clock,
         config,
     }))
 }
@@ -149,6 +153,7 @@ mod tests {
                 latency: Default::default(),
                 waits,
                 directives: Some([(label("dead"), 7)].into()),
+                clock: (count % 4 == 0).then(|| "2026-01-31T18:00:00.25Z".parse().unwrap()),
                 config: (count % 4 == 0).then_some(u32::MAX),
             };
             assert_eq!(read(ballot_annotations(&ballot, &label("a"))), Ok(Object::Ballot(ballot)));

@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use jiff::Timestamp;
+
 use crate::defects::defect;
 use crate::model::health::{Ballot, BallotPart, ListedWait, PartKey, ProbedAddress, Vote};
 use crate::model::{Label, Moment};
@@ -100,6 +102,7 @@ struct ReceivedBallot {
     lost: Arc<[SocketAddr]>,
     waits: Option<Arc<[ListedWait]>>,
     directives: Option<BTreeMap<Label, u32>>,
+    clock: Option<Timestamp>,
     config: Option<u32>,
     at: Moment,
 }
@@ -120,6 +123,23 @@ impl VoterStatus {
     /// Reports whether the configuration has differed for longer than a rollout takes.
     pub fn has_lasting_config_difference(&self, now: Moment) -> bool {
         self.config_differs_since.is_some_and(|since| now - since >= CONFIG_ROLLOUT_TIME)
+    }
+}
+
+/// Directives that one instance has applied, according to its ballot.
+#[derive(Debug, Clone, Copy)]
+pub struct AppliedDirectives<'a> {
+    pub voter: &'a Label,
+    pub instance: &'a str,
+    /// Time of day by which the instance starts and ends them. It is behind by the time that the ballot needed to arrive.
+    pub clock: Option<Timestamp>,
+    digests: Option<&'a BTreeMap<Label, u32>>,
+}
+
+impl AppliedDirectives<'_> {
+    /// Reports whether the directives of `cluster` have this `digest`.
+    pub fn has_digest(&self, cluster: &Label, digest: Option<u32>) -> bool {
+        self.digests.is_some_and(|digests| digests.get(cluster).copied() == digest)
     }
 }
 
@@ -196,6 +216,7 @@ impl BallotBox {
             lost: ballot.lost,
             waits: ballot.waits,
             directives: ballot.directives,
+            clock: ballot.clock,
             config: ballot.config,
             at: now,
         };
@@ -292,10 +313,16 @@ impl BallotBox {
         })
     }
 
-    /// Reports whether `voter` has ballots, and all of them confirm this `digest` of the directives of `cluster`.
-    pub fn confirms_directives(&self, voter: &Label, cluster: &Label, digest: Option<u32>) -> bool {
-        let Some(ballots) = self.voters.get(voter) else { return false };
-        !ballots.is_empty() && ballots.values().all(|ballot| ballot.confirms_directives(cluster, digest))
+    /// Returns the directives of each instance whose ballot counts, with its clock at `now`.
+    pub fn applied_directives(&self, now: Moment) -> impl Iterator<Item = AppliedDirectives<'_>> {
+        self.voters.iter().flat_map(move |(voter, ballots)| {
+            ballots.iter().map(move |(instance, ballot)| AppliedDirectives {
+                voter,
+                instance,
+                clock: ballot.clock.map(|clock| clock.checked_add(now - ballot.at).unwrap_or(Timestamp::MAX)),
+                digests: ballot.directives.as_ref(),
+            })
+        })
     }
 
     pub fn has_ballot(&self, cluster: &Label, instance: &str) -> bool {
@@ -319,10 +346,6 @@ impl ReceivedBallot {
     fn vote_on(&self, address: &ProbedAddress, text: &str) -> Vote {
         let Some(part) = find_part(&self.parts, address.part_key()) else { return Vote::Abstain };
         part.exceptions.get(text).copied().unwrap_or(part.vote)
-    }
-
-    fn confirms_directives(&self, cluster: &Label, digest: Option<u32>) -> bool {
-        self.directives.as_ref().is_some_and(|digests| digests.get(cluster).copied() == digest)
     }
 
     fn expiry(&self) -> Moment {

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-use super::ballot::{BALLOT_INTERVAL, BallotBox, ChangedVotes, MIN_BALLOT_INTERVAL, VoterStatus, summarize_votes};
+use super::ballot::{
+    AppliedDirectives, BALLOT_INTERVAL, BallotBox, ChangedVotes, MIN_BALLOT_INTERVAL, VoterStatus, summarize_votes,
+};
 use super::failure_log::FailureLog;
 use super::lost::{Outages, find_lost};
 use super::probe::{Probe, ProbeState, ProbeUpdate, ProberCommand, may_be_probed};
@@ -995,9 +997,9 @@ impl HealthMonitor {
         self.ballots.iter().flat_map(move |ballots| ballots.waits(own))
     }
 
-    /// Reports whether all instances of `voter` have applied the directives of `cluster` that have this `digest`.
-    pub fn confirms_directives(&self, voter: &Label, cluster: &Label, digest: Option<u32>) -> bool {
-        self.ballots.as_ref().is_some_and(|ballots| ballots.confirms_directives(voter, cluster, digest))
+    /// Returns the directives of each instance whose ballot counts, with its clock at `now`.
+    pub fn applied_directives(&self, now: Moment) -> impl Iterator<Item = AppliedDirectives<'_>> {
+        self.ballots.iter().flat_map(move |ballots| ballots.applied_directives(now))
     }
 
     /// Returns the number of down votes that remove an address.

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::latency::LatencyReport;
@@ -156,6 +157,8 @@ pub struct Ballot {
     /// Hash of the directives that the instance has applied, for each cluster that has any; `None`: its answers are not up
     /// to date yet.
     pub directives: Option<BTreeMap<Label, u32>>,
+    /// Time of day by which the instance starts and ends these directives; `None`: it has none, or does not say.
+    pub clock: Option<Timestamp>,
     /// [Hash](crate::settings::Config::traffic_digest) of the settings that must be equal in all instances; `None`: unknown.
     pub config: Option<u32>,
 }
