@@ -172,6 +172,19 @@ fn only_acme_clients_in_the_cluster_may_reach_the_port_for_updates() {
     }
 }
 
+/// The load balancers exist before the first pod, so their probes would fail in all clusters.
+#[test]
+fn signpost_does_not_probe_its_own_load_balancers() {
+    let values =
+        "chart.servicesOnly=true,chart.publicService.annotations.cloud=a,chart.peer.service.annotations.cloud=a";
+    let mut objects = documents(&try_chart(PUBLIC, &["--set", values]).expect("valid values"));
+    objects.retain(|object| object["spec"]["type"] == "LoadBalancer");
+    assert_eq!(objects.len(), 2);
+    for object in objects {
+        assert_eq!(object["metadata"]["annotations"], json!({"cloud": "a", "signpost.dev/probe": "none"}));
+    }
+}
+
 /// The accounts for votes and directives may write ConfigMaps, whose names RBAC cannot limit.
 #[test]
 fn no_shipped_account_may_change_the_configuration() {

@@ -99,7 +99,9 @@ chart:
   # Service signpost-public of type LoadBalancer, for the Internet. It has UDP and TCP.
   publicService:
     create: false
-    annotations: {}
+    annotations:
+      # Signpost would probe this load balancer like that of an application. Resolvers avoid a dead name server themselves.
+      signpost.dev/probe: none
     # Local keeps the addresses of resolvers. With Cluster, only client subnets lead to the nearest cluster.
     externalTrafficPolicy: Local
     # Fixed address. Some clouds take it from an annotation instead.
