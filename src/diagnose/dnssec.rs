@@ -11,13 +11,15 @@ use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::settings::ZoneConfig;
 
 use super::Finding;
-use super::lookup::{ask, find_name_servers};
+use super::lookup::{ask, check_is_parent, find_name_servers, response};
+use super::own_parent::OwnParent;
 use crate::config::transfer::PublishedKeys;
 
 /// Checks a zone. `servers` are the addresses of its name servers in the zone file.
 pub(super) fn check(
     zone: &ZoneConfig,
     data: &ZoneData,
+    own_parent: Option<OwnParent<'_>>,
     mut servers: Vec<SocketAddr>,
     resolver: Option<SocketAddr>,
 ) -> Vec<Finding> {
@@ -48,18 +50,37 @@ pub(super) fn check(
         });
     }
 
+    if let Some(parent) = own_parent {
+        findings.push(check_own_parent(parent, data, &dnssec.keys));
+        return findings;
+    }
     match resolver.and_then(|resolver| parent_ds(resolver, name)) {
-        Ok(parents) => findings.extend(parents.iter().map(|(server, ds)| check_ds(*server, ds, data, &dnssec.keys))),
+        Ok(parents) => {
+            for (server, records) in parents {
+                let server = format!("the parent's name server {}", server.ip());
+                findings.push(check_ds(&server, &Vec::from_iter(records.iter().map(rdata)), data, &dnssec.keys));
+            }
+        }
         Err(error) => findings.push(Finding::warned(format!("DS record not checked: {error}"))),
     }
     findings
 }
 
-fn check_ds(server: SocketAddr, records: &[Record], data: &ZoneData, keys: &ZoneKeys) -> Finding {
+/// Checks the DS records that a configured zone has for its child `data`.
+fn check_own_parent(parent: OwnParent<'_>, data: &ZoneData, keys: &ZoneKeys) -> Finding {
+    let name = format!("Signpost's zone {}", parent.zone.name);
+    if parent.zone.dnssec.is_none() {
+        return Finding::warned(format!("{name} is not signed, so nobody validates this zone: set `dnssec` there"));
+    }
+    let generated = [keys.active.ds(&data.apex)];
+    check_ds(&name, parent.written_ds(&data.apex).unwrap_or(&generated), data, keys)
+}
+
+/// Checks the RDATA of the DS records that `server` has for the zone `data`.
+fn check_ds(server: &str, records: &[Vec<u8>], data: &ZoneData, keys: &ZoneKeys) -> Finding {
     let zone = &data.apex;
-    let server = format!("the parent's name server {}", server.ip());
     let wanted = keys.active.ds_record(zone);
-    match keys.all().find(|key| records.iter().any(|record| is_ds_of(record, zone, key))) {
+    match keys.all().find(|key| records.iter().any(|ds| dnssec::is_ds_of(ds, zone, &key.dnskey))) {
         Some(key) if *key == keys.active => {
             Finding::passed(format!("{server} has the DS record of the key {}", key.tag))
         }
@@ -69,7 +90,7 @@ fn check_ds(server: SocketAddr, records: &[Record], data: &ZoneData, keys: &Zone
         None if records.is_empty() => {
             Finding::warned(format!("{server} has no DS record, so nobody validates: add {wanted}"))
         }
-        None if records.iter().any(|record| is_foreign_ds(record, data)) => {
+        None if records.iter().any(|ds| is_foreign_ds(ds, data)) => {
             Finding::failed(format!("{server} has only the DS record of the other signer: keep it, and add {wanted}"))
         }
         None => Finding::failed(format!(
@@ -79,8 +100,8 @@ fn check_ds(server: SocketAddr, records: &[Record], data: &ZoneData, keys: &Zone
 }
 
 /// Reports whether a DS record belongs to a key of another signer, which the zone file lists.
-fn is_foreign_ds(record: &Record, data: &ZoneData) -> bool {
-    data.foreign_keys().iter().any(|key| dnssec::is_ds_of(&rdata(record), &data.apex, key))
+fn is_foreign_ds(ds: &[u8], data: &ZoneData) -> bool {
+    data.foreign_keys().iter().any(|key| dnssec::is_ds_of(ds, &data.apex, key))
 }
 
 /// Checks that a name server publishes `keys` and the `foreign` keys of another signer, and is in the same stage of a rollover.
@@ -130,6 +151,13 @@ pub fn is_ds_of(record: &Record, zone: &Name, key: &SigningKey) -> bool {
 
 /// Returns the DS records at each name server of the parent zone. A resolver could have old ones.
 pub fn parent_ds(resolver: SocketAddr, zone: &Name) -> Result<Vec<(SocketAddr, Vec<Record>)>, String> {
-    let servers = find_name_servers(resolver, successors(zone.parent(), Name::parent))?;
-    servers.into_iter().map(|server| Ok((server, ask(server, &zone.to_string(), RecordType::DS)?))).collect()
+    let mut parents = Vec::new();
+    for server in find_name_servers(resolver, successors(zone.parent(), Name::parent))? {
+        let mut response = response(server, &zone.to_string(), RecordType::DS)?;
+        // A referral has no DS records for the zone either, but does not show that the parent has none.
+        check_is_parent(server, &response, zone)?;
+        response.answers.retain(|record| record.record_type() == RecordType::DS);
+        parents.push((server, response.answers));
+    }
+    Ok(parents)
 }

@@ -19,9 +19,10 @@ use signpost_core::settings::{ClusterConfig, ClusterSource, Config, Schema, Zone
 use super::check::CheckReport;
 use super::cluster::{diagnose_cluster, diagnose_voters};
 use super::known_uids::KnownUids;
-use super::lookup::find_name_servers;
+use super::lookup::{check_is_parent, find_name_servers};
+use super::own_parent::OwnParent;
 use super::query::{DNS_PORT, query_tcp, query_udp, serial, system_resolver};
-use super::{Finding, FindingSink, aliases, dnssec, encrypted, provider, stub, xdp};
+use super::{Finding, FindingLevel, FindingSink, aliases, dnssec, encrypted, provider, stub, xdp};
 use crate::admin::client::Server;
 use crate::config::config_option;
 use crate::daemon::LoadedConfig;
@@ -124,27 +125,40 @@ fn check_environment(loaded: &LoadedConfig, report: &mut FindingSink<'_>) {
         report("location", &Finding::warned(warning));
     }
     for (zone, data) in config.zones.iter().zip(zones.iter()).filter(|(zone, _)| zone.schema != Schema::Mcs) {
-        check_zone(zone, data, resolver, report);
+        check_zone(zone, data, OwnParent::find(config, zones, &zone.name), resolver, report);
     }
 }
 
 /// Checks the name servers of a zone, its delegation and its DNSSEC keys.
-fn check_zone(zone: &ZoneConfig, data: &ZoneData, resolver: Option<SocketAddr>, report: &mut FindingSink<'_>) {
+fn check_zone(
+    zone: &ZoneConfig,
+    data: &ZoneData,
+    own_parent: Option<OwnParent<'_>>,
+    resolver: Option<SocketAddr>,
+    report: &mut FindingSink<'_>,
+) {
     let subject = format!("zone {}", zone.name);
     for (host, address) in name_server_addresses(data) {
         report(&subject, &check_name_server(&host, address, data));
     }
-    report(&subject, &check_delegation(resolver, data));
 
-    // A private zone may have no parent. The finding above reports a resolver that does not work.
-    let ancestors = successors(zone.name.parent(), Name::parent);
-    let parents = resolver.and_then(|resolver| find_name_servers(resolver, ancestors).ok());
-    for parent in parents.unwrap_or_default() {
-        report(&subject, &check_referral(parent, data));
+    let referrals = match own_parent {
+        Some(parent) => vec![check_own_referral(parent.data, data)],
+        None => {
+            // A private zone may have no parent. `check_delegation` reports a resolver that does not work.
+            let ancestors = successors(zone.name.parent(), Name::parent);
+            let parents = resolver.and_then(|resolver| find_name_servers(resolver, ancestors).ok());
+            parents.into_iter().flatten().map(|parent| check_referral(parent, data)).collect()
+        }
+    };
+    for finding in &referrals {
+        report(&subject, finding);
     }
+    let is_delegated = !referrals.is_empty() && referrals.iter().all(|finding| finding.level == FindingLevel::Passed);
+    report(&subject, &check_delegation(resolver, data, is_delegated));
 
     let servers = name_server_addresses(data).into_iter().map(|(_, address)| SocketAddr::new(address, DNS_PORT));
-    for finding in dnssec::check(zone, data, servers.collect(), resolver) {
+    for finding in dnssec::check(zone, data, own_parent, servers.collect(), resolver) {
         report(&subject, &finding);
     }
 }
@@ -393,34 +407,39 @@ fn check_name_server(host: &Name, address: IpAddr, zone: &ZoneData) -> Finding {
     }
 }
 
-/// Compares the name servers that a resolver finds with those in the zone file.
-fn check_delegation(resolver: Option<SocketAddr>, zone: &ZoneData) -> Finding {
+/// Compares the name servers that a resolver finds with those in the zone file. `is_delegated` is true if the parent is
+/// known to have the right records.
+fn check_delegation(resolver: Option<SocketAddr>, zone: &ZoneData, is_delegated: bool) -> Finding {
     let Some(resolver) = resolver else {
         return Finding::warned("delegation not checked: the system has no resolver");
     };
-    let expected: BTreeSet<String> = name_servers(zone).map(|host| host.to_string()).collect();
-    match query_udp(resolver, &[], &zone.apex.to_string(), RecordType::NS) {
+    let message = match query_udp(resolver, &[], &zone.apex.to_string(), RecordType::NS) {
+        Ok(message) => message,
         Err(error) => {
-            Finding::warned(format!("delegation not checked: the resolver {resolver} does not answer ({error})"))
+            return Finding::warned(format!(
+                "delegation not checked: the resolver {resolver} does not answer ({error})"
+            ));
         }
-        Ok(message) => {
-            let found = ns_records(&message.answers, zone);
-            if found == expected {
-                Finding::passed(format!("{resolver} finds the name servers {}", list(&expected)))
-            } else if found.is_empty() {
-                Finding::warned(format!(
-                    "{resolver} finds no name servers ({}): delegate the zone in its parent, or configure a stub zone",
-                    message.metadata.response_code
-                ))
-            } else {
-                Finding::warned(format!(
-                    "{resolver} finds {}, the zone file has {}: use the same NS records in the parent zone",
-                    list(&found),
-                    list(&expected)
-                ))
-            }
-        }
+    };
+    let expected: BTreeSet<String> = name_servers(zone).map(|host| host.to_string()).collect();
+    let found = ns_records(&message.answers, zone);
+    if found == expected {
+        return Finding::passed(format!("{resolver} finds the name servers {}", list(&expected)));
     }
+
+    let difference = if found.is_empty() {
+        format!("finds no name servers ({})", message.metadata.response_code)
+    } else {
+        format!("finds {}, the zone file has {}", list(&found), list(&expected))
+    };
+    let advice = if is_delegated {
+        "the zone is delegated, so correct any other findings, and wait until the resolver's cached answer expires"
+    } else if found.is_empty() {
+        "delegate the zone in its parent, or configure a stub zone"
+    } else {
+        "use the same NS records in the parent zone"
+    };
+    Finding::warned(format!("{resolver} {difference}: {advice}"))
 }
 
 fn list(names: &BTreeSet<String>) -> String {
@@ -435,6 +454,9 @@ fn check_referral(parent: SocketAddr, zone: &ZoneData) -> Finding {
         Ok(message) => message,
         Err(error) => return Finding::warned(format!("delegation not checked: {server} does not answer ({error})")),
     };
+    if let Err(error) = check_is_parent(parent, &message, &zone.apex) {
+        return Finding::warned(format!("delegation not checked: {error}"));
+    }
     let mut found = ns_records(&[message.answers, message.authorities].concat(), zone);
     let mut expected = BTreeSet::from_iter(name_servers(zone).map(|host| host.to_string()));
     // A server that has both zones sends an answer instead of a referral with glue.
@@ -445,7 +467,20 @@ fn check_referral(parent: SocketAddr, zone: &ZoneData) -> Finding {
         }
     }
 
-    match (expected.difference(&found).next(), found.difference(&expected).next()) {
+    compare_referral(&server, &found, &expected)
+}
+
+/// Compares the NS records that the configured zone `parent` has for `zone` with those of the zone. No resolver is asked for
+/// the parent, because it would skip one that is not delegated yet, or whose absence it has cached.
+fn check_own_referral(parent: &ZoneData, zone: &ZoneData) -> Finding {
+    let hosts = rdatas(parent, &zone.apex, rtype::NS).filter_map(|rdata| Name::from_wire(rdata).ok());
+    let found = BTreeSet::from_iter(hosts.map(|host| host.to_string()));
+    let expected = BTreeSet::from_iter(name_servers(zone).map(|host| host.to_string()));
+    compare_referral(&format!("Signpost's zone {}", parent.apex), &found, &expected)
+}
+
+fn compare_referral(server: &str, found: &BTreeSet<String>, expected: &BTreeSet<String>) -> Finding {
+    match (expected.difference(found).next(), found.difference(expected).next()) {
         (Some(host), _) => Finding::warned(format!("{server} does not delegate to {host}: add it to the parent zone")),
         (_, Some(host)) => Finding::warned(format!("{server} also delegates to {host}: delete it in the parent zone")),
         (None, None) => Finding::passed(format!("{server} delegates to all name servers")),
@@ -473,9 +508,52 @@ fn ns_records(records: &[Record], zone: &ZoneData) -> BTreeSet<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::UdpSocket;
+    use std::thread;
+
+    use signpost_core::dns::zonefile;
     use signpost_core::model::probe_spec::ProbeSpec;
 
     use super::*;
+    use crate::config::load_zones;
+
+    /// Starts a resolver that answers NXDOMAIN to everything.
+    fn start_denying_resolver() -> SocketAddr {
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let address = socket.local_addr().unwrap();
+        thread::spawn(move || {
+            let mut message = [0; 512];
+            while let Ok((length, client)) = socket.recv_from(&mut message) {
+                message[2..4].copy_from_slice(&[0x81, 0x83]);
+                socket.send_to(&message[..length], client).unwrap();
+            }
+        });
+        address
+    }
+
+    #[test]
+    fn a_zone_inside_another_one_needs_no_delegation_while_the_resolver_denies_both() {
+        let mut config = Config::with_clusters(Vec::new());
+        let names = ["hosts.fed.example.com", "fed.example.com"];
+        config.zones = names.map(|name| ZoneConfig { file: None, ..ZoneConfig::named(name) }).into();
+        let mut zones = load_zones(&config).unwrap();
+        let resolver = Some(start_denying_resolver());
+        let [inner, outer] = [0, 1].map(|n| {
+            let parent = OwnParent::find(&config, &zones, &zones[n].apex);
+            let mut text = String::new();
+            check_zone(&config.zones[n], &zones[n], parent, resolver, &mut |_, finding| text += &finding.text);
+            text
+        });
+        assert!(outer.contains("delegate the zone in its parent"), "{outer}");
+        assert!(inner.contains("Signpost's zone fed.example.com. delegates to all name servers"), "{inner}");
+        assert!(inner.contains("cached answer") && !inner.contains("parent"), "{inner}");
+
+        // Other servers have the zone between the two, so they are the parent.
+        let text = "@ 60 SOA ns.test. hostmaster 1 3600 600 86400 30\n@ 60 NS ns.test.\nfed 60 NS ns.other.test.\n";
+        config.zones[1] = ZoneConfig::named("example.com");
+        zones[1] = zonefile::parse(text, &config.zones[1].name, Path::new("zone")).unwrap();
+        assert!(OwnParent::find(&config, &zones, &zones[0].apex).is_none());
+    }
 
     #[test]
     fn a_zone_with_host_names_needs_a_probe_and_health_checks() {

@@ -8,6 +8,7 @@ mod encrypted;
 mod environment;
 pub mod known_uids;
 mod lookup;
+mod own_parent;
 mod peer;
 mod provider;
 mod query;

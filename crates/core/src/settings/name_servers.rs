@@ -86,7 +86,7 @@ impl Config {
     }
 
     /// Returns the name of the closest configured zone above the zone `child`.
-    fn parent_zone(&self, child: &Name) -> Option<&Name> {
+    pub fn parent_zone(&self, child: &Name) -> Option<&Name> {
         let names = self.zones.iter().map(|zone| &zone.name);
         names.filter(|name| *name != child && child.is_at_or_below(name)).max_by_key(|name| name.label_count())
     }
