@@ -344,7 +344,22 @@ tests:
       - {eval_time: 6m, alertname: SignpostSnapshotsFail, exp_alerts: []}
       - {eval_time: 10m15s, alertname: SignpostResponsesLimited, exp_alerts: []}
       - {eval_time: 10m15s, alertname: SignpostSignaturesLimited, exp_alerts: []}
-  - name: new processes count a known invalid object again, and later a new one
+  - name: an object is invalid before the pods start, outlasts their replacement, and is corrected
+    interval: 1m
+    input_series:
+      - {series: 'signpost_objects_invalid{instance="old", cluster="berlin", reason="port"}', values: 1x20 stale}
+      - {series: 'signpost_objects_skipped_total{instance="old", cluster="berlin", reason="port"}', values: 1x20 stale}
+      - {series: 'signpost_objects_invalid{instance="new", cluster="berlin", reason="port"}', values: _x22 1x18 0x20}
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: SignpostObjectsSkipped
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: berlin, reason: port}
+            exp_annotations:
+              summary: Objects in berlin are invalid, reason port. The log names them.
+              runbook: docs/operations.md#signpostobjectsskipped
+      - {eval_time: 58m, alertname: SignpostObjectsSkipped, exp_alerts: []}
+  - name: new processes count a known problem again that the gauge lacks, and later a new one
     interval: 15s
     input_series:
       - {series: 'signpost_objects_skipped_total{instance="a", cluster="berlin", reason="port"}', values: 0 1x18 2x9}

@@ -163,10 +163,14 @@ fn write_source_metrics(cluster: &str, source: &SourceStatus, scrape: &mut Scrap
         let help = "Failed lists and watches, and unreadable manifests.";
         scrape.counter("signpost_source_errors_total", help, labels, source.errors(reason));
     }
+    let invalid = Vec::from_iter(source.conditions().invalid().map(|(_, _, reason)| reason.category()));
     for &reason in Category::VARIANTS.iter().filter(|category| category.is_skip()) {
         let labels = &[("cluster", cluster), ("reason", reason.label())];
         let help = "Objects, or parts of them, skipped as invalid, by reason.";
         scrape.counter("signpost_objects_skipped_total", help, labels, source.skipped(reason));
+        let help = "Objects that are invalid or partly ignored now, by reason.";
+        let count = invalid.iter().filter(|category| **category == reason).count();
+        scrape.gauge("signpost_objects_invalid", help, labels, count);
     }
     for kind in ObjectKind::ALL {
         let labels = &[("cluster", cluster), ("kind", kind.label())];
@@ -177,12 +181,31 @@ fn write_source_metrics(cluster: &str, source: &SourceStatus, scrape: &mut Scrap
 
 #[cfg(test)]
 mod tests {
-    use signpost_core::model::ClusterId;
+    use signpost_core::index::ObjectKey;
+    use signpost_core::model::{ClusterId, Reason};
     use signpost_core::settings::{ClusterConfig, Config};
     use signpost_core::table::Publisher;
 
     use super::*;
     use crate::daemon::Driver;
+    use crate::source::convert::Converted;
+
+    #[test]
+    fn an_invalid_object_is_in_the_gauge_until_it_is_deleted() {
+        let source = SourceStatus::new(Instant::now());
+        let gauges = || {
+            let mut scrape = Scrape::default();
+            write_source_metrics("a", &source, &mut scrape);
+            ["syntax", "port"]
+                .map(|reason| scrape.get("signpost_objects_invalid", &[("cluster", "a"), ("reason", reason)]))
+        };
+        let key = ObjectKey { namespace: "shop".into(), name: "cart".into() };
+        let invalid = Converted::Malformed { key: Some(key.clone()), problem: Reason::syntax("EOF") };
+        source.conditions().update(ObjectKind::Service, &invalid);
+        assert_eq!(gauges(), [Some(1.0), Some(0.0)]);
+        source.conditions().remove(ObjectKind::Service, &key);
+        assert_eq!(gauges(), [Some(0.0), Some(0.0)]);
+    }
 
     #[test]
     fn a_stopped_driver_does_not_prevent_scrapes() {

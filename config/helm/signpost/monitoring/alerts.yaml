@@ -175,12 +175,16 @@ groups:
           summary: "{{ $value }} of the instances have other settings for the traffic than an instance in {{ $labels.cluster }}."
           runbook: docs/operations.md#signpostconfigdiffers
       - alert: SignpostObjectsSkipped
-        # Each new process counts the known objects again in its first list. `increase` would take that for new ones.
+        # The counter adds the problems that the gauge lacks, such as those of a whole manifest file. Each new process counts
+        # the known problems again in its first list. `increase` would take them for new ones.
         expr: >-
           max by (cluster, reason) (
-            delta(signpost_objects_skipped_total[1m]) > 0
-            unless on (instance, cluster) min_over_time(signpost_cluster_synced[1m]) == 0
-            unless on (instance, cluster) max_over_time(signpost_cluster_from_snapshot[1m]) == 1
+            signpost_objects_invalid > 0
+            or (
+              delta(signpost_objects_skipped_total[1m]) > 0
+              unless on (instance, cluster) min_over_time(signpost_cluster_synced[1m]) == 0
+              unless on (instance, cluster) max_over_time(signpost_cluster_from_snapshot[1m]) == 1
+            )
           )
         keep_firing_for: 15m
         labels: {severity: warning}
