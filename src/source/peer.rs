@@ -1,6 +1,7 @@
 //! Peer source: reads the reduced copy of a cluster that the instances in this cluster serve. The module `peering` is the
 //! other end.
 
+mod addresses;
 mod client;
 mod decoder;
 pub mod format;
@@ -69,6 +70,7 @@ async fn follow(client: &PeerClient, feed: &Feed) {
         let start = Instant::now();
         let Err(error) = read_stream(client, feed, &mut decoder).await else {
             status.count_relist();
+            client.repeat_address().await;
             continue;
         };
         // After a stream that has worked for a while, a failure counts as the first one.

@@ -392,6 +392,7 @@ fn answers_equal_those_from_the_api_server_after_random_changes_and_cut_links() 
         if round == 1 {
             pair.balancer.pause();
             expect_log(&reader, "timeout while waiting for");
+            expect_status(&reader, "if this repeats, check the MTU of the path");
         }
         for _ in 0..20 {
             let namespace = format!("n{}", random.below(4));

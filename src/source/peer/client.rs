@@ -8,20 +8,20 @@ use h2::RecvStream;
 use signpost_core::model::Label;
 use signpost_core::settings::{PeerIdentity, PeerLink};
 use signpost_kube::{AccessError, ErrorReason, shorten};
-use tokio::net::{TcpStream, lookup_host};
-use tokio::time::{sleep, timeout};
+use tokio::net::TcpStream;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::LinkError;
+use super::addresses::PeerAddresses;
 use super::format::{KindVersions, MAX_CATCH_UP, MAX_HEADER_SIZE, PATH, REQUEST_HEADER, StreamRequest, unpack};
 use super::tls::{PinnedKeys, is_own_key_rejected};
 
 /// Time without data after which a connection counts as broken. It covers three lost heartbeats.
 const MAX_SILENCE: Duration = Duration::from_secs(4);
-/// Time between the attempts to connect to the addresses of a name (RFC 8305 section 5).
-const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Maximum number of unread octets. A ballot cannot overtake them, so the window is small.
 const WINDOW: u32 = 256 << 10;
 
@@ -30,6 +30,7 @@ pub struct PeerClient {
     cluster: Label,
     pub(super) link: PeerLink,
     identity: PeerIdentity,
+    addresses: Mutex<PeerAddresses>,
 }
 
 /// Body of a peer's response. Dropping it closes the connection.
@@ -44,12 +45,13 @@ impl PeerClient {
     /// Prepares the link to `cluster`. Fails if this instance has no key.
     pub fn new(cluster: &Label, link: &PeerLink) -> Result<PeerClient, AccessError> {
         let identity = link.identity.clone().ok_or_else(|| AccessError::NoPeerKey { cluster: cluster.to_string() })?;
-        Ok(PeerClient { cluster: cluster.clone(), link: link.clone(), identity })
+        let addresses = Mutex::new(PeerAddresses::new(&link.address));
+        Ok(PeerClient { cluster: cluster.clone(), link: link.clone(), identity, addresses })
     }
 
     /// Requests a stream whose data is at least as new as `versions`.
     pub async fn open(&self, versions: KindVersions) -> Result<PeerStream, LinkError> {
-        let socket = within(MAX_SILENCE, "a connection", self.connect()).await??;
+        let socket = self.addresses.lock().await.connect().await?;
         let socket = within(MAX_SILENCE, "the TLS handshake", self.authenticate(socket)).await??;
         let response = within(MAX_CATCH_UP + MAX_SILENCE, "the response", self.request(socket, versions)).await?;
         // In TLS 1.3, the client's handshake ends before the server has checked its key.
@@ -77,9 +79,9 @@ impl PeerClient {
         Err(LinkError::new(reason, format!("status {status}: {text}")))
     }
 
-    async fn connect(&self) -> Result<TcpStream, LinkError> {
-        let result = connect_to_any(&self.link.address).await;
-        result.map_err(|error| LinkError::new(ErrorReason::Connect, format!("connection failed: {error}")))
+    /// Lets the next request go to the address of the last one, which has not failed. Otherwise, the next address comes first.
+    pub(super) async fn repeat_address(&self) {
+        self.addresses.lock().await.repeat_last();
     }
 
     /// Performs the TLS handshake, in which the peer must prove that it has one of its configured keys.
@@ -146,28 +148,13 @@ impl PeerStream {
     }
 }
 
-/// Connects to `HOST:PORT`. The attempts for the host's addresses start one after the other, and the first success wins.
-async fn connect_to_any(host_and_port: &str) -> io::Result<TcpStream> {
-    let mut attempts = Vec::new();
-    for (position, address) in (0_u32..).zip(lookup_host(host_and_port).await?) {
-        attempts.push(Box::pin(async move {
-            sleep(ATTEMPT_DELAY * position).await;
-            TcpStream::connect(address).await
-        }));
-    }
-    if attempts.is_empty() {
-        return Err(io::Error::other("the name has no address"));
-    }
-    let (socket, _) = futures::future::select_ok(attempts).await?;
-    socket.set_nodelay(true)?;
-    Ok(socket)
-}
-
-/// Runs `work` for at most `limit`. `subject` names the awaited event in the error.
+/// Runs `work` on an established connection for at most `limit`. `subject` names the awaited event in the error.
 async fn within<T>(limit: Duration, subject: &str, work: impl Future<Output = T>) -> Result<T, LinkError> {
-    timeout(limit, work)
-        .await
-        .map_err(|_| LinkError::new(ErrorReason::Timeout, format!("timeout while waiting for {subject}")))
+    timeout(limit, work).await.map_err(|_| {
+        // The handshake of TCP has only small packets, so it also succeeds on a path that drops large ones.
+        let text = format!("timeout while waiting for {subject}; if this repeats, check the MTU of the path");
+        LinkError::new(ErrorReason::Timeout, text)
+    })
 }
 
 fn lost(error: impl ToString) -> LinkError {
