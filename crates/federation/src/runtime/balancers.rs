@@ -1,10 +1,13 @@
 //! Probes the load balancers of a member. They tell a lost cluster from one that has only lost its API server.
 
 use std::collections::BTreeSet;
+use std::future::ready;
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::contact::Contacts;
@@ -13,9 +16,13 @@ use crate::model::{Balancer, ClusterName};
 
 /// Time between two rounds of probes.
 const INTERVAL: Duration = Duration::from_secs(3);
-const TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of connection attempts to one member at the same time.
+/// Time for the lookup of a load balancer's name. The C library waits 5 s for each name server that is dead.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of load balancers of one member that are probed at the same time.
 const MAX_PARALLEL: usize = 64;
+/// Maximum number of addresses of one load balancer that are probed.
+const MAX_ADDRESSES: usize = 8;
 
 /// Results of the probes of one member.
 #[derive(Default)]
@@ -47,8 +54,16 @@ impl Probes {
 /// Returns `balancer` if it accepts a connection.
 async fn connect(balancer: Balancer) -> Option<Balancer> {
     let (host, port) = &balancer;
-    let result = timeout(TIMEOUT, TcpStream::connect((&**host, *port))).await;
-    matches!(result, Ok(Ok(_))).then_some(balancer)
+    let addresses = Vec::from_iter(timeout(LOOKUP_TIMEOUT, lookup_host((&**host, *port))).await.ok()?.ok()?);
+    accepts_at_any(addresses).await.then_some(balancer)
+}
+
+/// Reports whether one of the `addresses` accepts a connection. They are tried together, so that a silent one cannot use up
+/// the time of the others.
+async fn accepts_at_any(addresses: Vec<SocketAddr>) -> bool {
+    let attempts = addresses.into_iter().take(MAX_ADDRESSES).map(TcpStream::connect);
+    let any_success = FuturesUnordered::from_iter(attempts).any(|result| ready(result.is_ok()));
+    timeout(CONNECT_TIMEOUT, any_success).await.unwrap_or(false)
 }
 
 /// Probes the load balancers of `cluster` forever, and stores the results in `contacts`.
@@ -85,5 +100,21 @@ mod tests {
             assert!(probes.dead_since(both.clone()).await.is_some());
         }
         assert_eq!(probes.dead_since([one].into()).await, None, "the one that was reached last is deleted");
+    }
+
+    #[tokio::test]
+    async fn a_silent_first_address_does_not_hide_a_working_one() {
+        let listeners = [1, 8].map(|backlog| {
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+            socket.listen(backlog).unwrap()
+        });
+        let [silent, working] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
+        // A listener with a full queue drops further handshakes.
+        let mut queued = Vec::new();
+        while let Ok(Ok(connection)) = timeout(Duration::from_millis(100), TcpStream::connect(silent)).await {
+            queued.push(connection);
+        }
+        assert!(accepts_at_any(vec![silent, working]).await);
     }
 }
