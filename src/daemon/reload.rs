@@ -222,11 +222,35 @@ impl Daemon {
         let names = Vec::from_iter(changed.map(TaskName::Source));
         self.tasks.stop(&names).await?;
         self.tasks.abort(&TaskName::Snapshots).await;
+        for new in &config.clusters {
+            self.accept_replacement(config, new);
+        }
         let removed =
             self.config.clusters.iter().filter(|old| old.is_registered() && config.find_cluster(&old.name).is_none());
         self.driver_status.dirty_clusters.delete_snapshots(config, removed.map(|old| &old.name));
         store_registrations(config, &self.registrations);
         Ok(())
+    }
+
+    /// Lets the next source of the cluster `new` accept another cluster, if `config` changes the way to it. No other change
+    /// may do so: a restarted source would then accept an impostor, or older data from a replica that is behind.
+    fn accept_replacement(&self, config: &Config, new: &ClusterConfig) {
+        let Some((_, old)) = self.config.find_cluster(&new.name) else { return };
+        let Some(status) = self.driver_status.source(&new.name) else { return };
+        let is_same_way = match (old.source.peer(), new.source.peer()) {
+            (Some(old_link), Some(new_link)) => old_link.address == new_link.address,
+            // The first credentials of a registered cluster must lead to the cluster in its snapshot.
+            _ if old.source == ClusterSource::Registered(None) => true,
+            _ => old.source == new.source && has_same_kubeconfig(&self.config, config, &new.source),
+        };
+        if is_same_way {
+            return;
+        }
+        status.forget_cluster_uid();
+        // The versions of another cluster do no harm with a peer: it lists its cluster again, and then answers.
+        if new.source.peer().is_none() {
+            status.retain_resource_versions(|_, _| false);
+        }
     }
 
     /// Makes the new configuration current. Stops the driver (the task that applies cluster updates to the record table),

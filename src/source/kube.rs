@@ -40,9 +40,11 @@ pub async fn run(api: ApiClient, feed: Feed, identities: Arc<Identities>) {
 
 async fn follow(api: ApiClient, feed: Feed, identities: Arc<Identities>) {
     api.fetch_first_credential().await;
-    let restored = feed.status.take_restored_sync_point();
+    // The version of a watch that no longer runs would never advance, and this replica would seem to be behind its readers.
+    feed.status.retain_resource_versions(|kind, namespace| watched_namespaces(kind, &feed.config).contains(&namespace));
+    let known = feed.status.sync_point();
     feed.status.start_source();
-    let cluster = &ClusterContext::new(api, feed, identities, restored.cluster_uid);
+    let cluster = &ClusterContext::new(api, feed, identities, known.cluster_uid);
     let connection = &cluster.connection;
     let config = &cluster.feed.config;
 
@@ -50,13 +52,8 @@ async fn follow(api: ApiClient, feed: Feed, identities: Arc<Identities>) {
     let mut reflectors = Vec::new();
     for store in &stores {
         let kind = store.kind;
-        // `None` stands for the whole cluster.
-        let namespaces = match kind.namespaces(config) {
-            list if (1..=MAX_SCOPES).contains(&list.len()) => list.into_iter().map(Some).collect(),
-            _ => vec![None],
-        };
-        let scopes = namespaces.into_iter().map(|namespace| {
-            let version = restored.resource_versions.get(&(kind, namespace.cloned()));
+        let scopes = watched_namespaces(kind, config).into_iter().map(|namespace| {
+            let version = known.resource_versions.get(&(kind, namespace.cloned()));
             (namespace.map(Label::as_str), KnownVersion::new(version.cloned().unwrap_or_default()))
         });
         let api_versions = kind.spec().group.versions;
@@ -75,6 +72,14 @@ async fn follow(api: ApiClient, feed: Feed, identities: Arc<Identities>) {
     };
     let expiries = cluster.feed.status.follow_expiries(&connection.api);
     tokio::join!(join_all(reflectors), forward_requests, nodes::follow_place(cluster), expiries);
+}
+
+/// Returns the namespaces that each have their own list and watch of `kind`. `None` stands for the whole cluster.
+fn watched_namespaces(kind: ObjectKind, cluster: &ClusterConfig) -> Vec<Option<&Label>> {
+    match kind.namespaces(cluster) {
+        list if (1..=MAX_SCOPES).contains(&list.len()) => list.into_iter().map(Some).collect(),
+        _ => vec![None],
+    }
 }
 
 /// Returns the API collection (list endpoint) of a kind in all namespaces, in the preferred version of its API group.

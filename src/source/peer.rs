@@ -58,8 +58,6 @@ async fn follow(client: &PeerClient, feed: &Feed) {
     let cluster = &feed.config.name;
     let address = &client.link.address;
     let status = &feed.status;
-    // The status keeps the UID and the versions of a snapshot, but forgets those of an earlier source.
-    status.take_restored_sync_point();
     status.start_source();
     status.conditions().set_error(LINK_CONDITION, Some(format!("{address}: not connected yet")));
 

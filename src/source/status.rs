@@ -34,9 +34,8 @@ pub struct SourceStatus {
     /// Required kinds whose last request has failed.
     unreadable: [AtomicBool; ObjectKind::ALL.len()],
     conditions: Mutex<Conditions>,
+    /// Cluster UID and resourceVersions. They outlast a source, so that the next one accepts no other cluster and no older data.
     sync_point: Mutex<SyncPoint>,
-    /// Cluster UID and resourceVersions saved by an earlier process. The first source that starts takes them.
-    restored: Mutex<Option<SyncPoint>>,
     /// Ends of the credentials for the API server, the earliest first.
     expiries: Mutex<Vec<Expiry>>,
     progress: Mutex<[KindProgress; ObjectKind::ALL.len()]>,
@@ -72,7 +71,6 @@ impl SourceStatus {
             unreadable: Default::default(),
             conditions: Mutex::default(),
             sync_point: Mutex::default(),
-            restored: Mutex::default(),
             expiries: Mutex::default(),
             progress: Mutex::default(),
             held_by_peer: AtomicUsize::new(0),
@@ -168,18 +166,17 @@ impl SourceStatus {
 
     /// Sets the cluster UID and resourceVersions saved by an earlier process, from which the next source resumes.
     pub fn restore_sync_point(&self, sync_point: SyncPoint) {
-        *self.lock_sync_point() = sync_point.clone();
-        *self.restored.lock().unwrap_or_else(PoisonError::into_inner) = Some(sync_point);
+        *self.lock_sync_point() = sync_point;
     }
 
-    /// Returns the cluster UID and resourceVersions that an earlier process has saved, so that watches can resume. Later
-    /// calls return empty values: they follow a configuration change, after which the cluster may be a different one.
-    pub fn take_restored_sync_point(&self) -> SyncPoint {
-        let restored = self.restored.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if restored.is_none() {
-            *self.lock_sync_point() = SyncPoint::default();
-        }
-        restored.unwrap_or_default()
+    /// Lets the next source accept a cluster with any UID.
+    pub fn forget_cluster_uid(&self) {
+        self.lock_sync_point().cluster_uid = None;
+    }
+
+    /// Keeps only the resourceVersions of the kinds and namespaces for which `is_kept` is true.
+    pub fn retain_resource_versions(&self, is_kept: impl Fn(ObjectKind, Option<&Label>) -> bool) {
+        self.lock_sync_point().resource_versions.retain(|(kind, namespace), _| is_kept(*kind, namespace.as_ref()));
     }
 
     /// Returns the UID that identifies the cluster, once the source has confirmed it or a snapshot has provided it.

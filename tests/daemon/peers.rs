@@ -260,7 +260,25 @@ fn older_data_never_replaces_newer_data_unless_a_backup_was_restored() {
 }
 
 #[test]
-fn a_second_cluster_with_the_key_is_refused_until_the_entry_changes() {
+fn a_new_key_does_not_let_a_replica_that_is_behind_bring_an_old_address_back() {
+    let pair = Pair::new();
+    let (_replica, reader) = pair.both(|_| {});
+    put_service(&pair.api, "shop", 2, true);
+    expect_address(&reader, 2);
+
+    let lagging = pair.runtime.block_on(ScriptedApi::start());
+    put_service(&lagging, "shop", 1, true);
+    lagging.add_fault(ApiRequest::Watch(ObjectKind::Service), ScriptedFault::WatchThenHang(Vec::new()));
+    let (sibling, _) = pair.replica_of(&lagging, |_| {});
+    put_service(&lagging, "shop", 2, true);
+    let first = pair.keys.public(1);
+    reconfigure(&reader, &first, &format!("{first}, {}", pair.keys.public(3)));
+    expect_log(&sibling, "serving a peer");
+    assert_holds("the newer address", Duration::from_secs(1), || has_address(&reader, 2));
+}
+
+#[test]
+fn a_second_cluster_with_the_key_is_refused_until_the_address_changes() {
     let pair = Pair::new();
     let _replica = pair.replica(|_| {});
     let reader = pair.reader(pair.with_state("reader"));
@@ -272,6 +290,17 @@ fn a_second_cluster_with_the_key_is_refused_until_the_entry_changes() {
     let (_clone, address) = pair.replica_of(&other, |_| {});
     let reader = pair.reader(pair.with_state("reader"));
     expect_status(&reader, "it runs in another cluster (UID uid-2, expected uid-1)");
+    // Each of these changes restarts the source, which clears its problems.
+    let first = pair.keys.public(1);
+    let two_keys = format!("{first}, {}", pair.keys.public(3));
+    for (from, to) in [
+        (&*first, &*two_keys),
+        ("export: loadBalancer", "export: all"),
+        ("limits: {", "limits: {endpointsPerService: 77, "),
+    ] {
+        reconfigure(&reader, from, to);
+        expect_status(&reader, "it runs in another cluster (UID uid-2, expected uid-1)");
+    }
     has_address(&reader, 1).unwrap();
     reconfigure(&reader, &pair.balancer.address.to_string(), &format!("localhost:{}", address.port()));
     expect_address(&reader, 2);

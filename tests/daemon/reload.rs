@@ -146,6 +146,17 @@ fn changed_credentials_restart_their_source() {
 }
 
 #[test]
+fn a_source_that_restarts_with_the_same_kubeconfig_accepts_no_other_cluster() {
+    let test_bed = ReloadTestBed::new();
+    test_bed.apis[0].set_uid("uid-other");
+    test_bed.reload_with("clusters:\n", "directives: true\nclusters:\n");
+    wait_for("a warning about the other cluster", DEADLINE, || match test_bed.signpost.log() {
+        log if log.contains("belongs to another cluster (UID uid-other") => Ok(()),
+        log => Err(log),
+    });
+}
+
+#[test]
 fn limits_and_the_state_directory_take_effect() {
     let test_bed = ReloadTestBed::new();
     let state = test_bed.directory.path().join("state");

@@ -30,8 +30,8 @@ pub enum ApiError {
     #[error("resourceVersion {got} is older than the latest known ({known})")]
     OlderVersion { known: String, got: String },
     #[error(
-        "the API server belongs to another cluster (UID {got}, expected {known}); to accept it, change the cluster's entry \
-         or kubeconfig and reload, or delete its snapshot and restart"
+        "the API server belongs to another cluster (UID {got}, expected {known}); to accept it, change the cluster's \
+         kubeconfig and reload, or delete its snapshot and restart"
     )]
     OtherCluster { known: String, got: String },
     #[error("the API server belongs to the same cluster as {other} (UID {uid})")]

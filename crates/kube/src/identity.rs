@@ -46,7 +46,7 @@ impl Identities {
 }
 
 /// Expected identity (UID of the namespace kube-system) of one cluster. Once a UID is confirmed, an API server with another
-/// UID is rejected. An operator can reset it in two ways: reload with a changed configuration or kubeconfig of the cluster,
+/// UID is rejected. An operator can reset it in two ways: reload with a changed kubeconfig of the cluster,
 /// or start the process without the cluster's snapshot.
 #[derive(Debug)]
 pub struct ClusterIdentity {
@@ -63,7 +63,7 @@ struct UidState {
 }
 
 impl ClusterIdentity {
-    /// Creates the identity of the cluster `name`. `known` is the UID from the snapshot of an earlier process.
+    /// Creates the identity of the cluster `name`. `known` is the UID from a snapshot or an earlier source.
     pub fn new(name: &str, is_registered: bool, identities: Arc<Identities>, known: Option<String>) -> ClusterIdentity {
         ClusterIdentity {
             owner: UidOwner { name: name.to_owned(), is_registered },

@@ -17,7 +17,7 @@ pub struct ClusterContext {
 }
 
 impl ClusterContext {
-    /// Creates the state. `known_uid` is the identity of the cluster in the snapshot of an earlier process.
+    /// Creates the state. `known_uid` is the identity of the cluster according to a snapshot or an earlier source.
     pub fn new(api: ApiClient, feed: Feed, identities: Arc<Identities>, known_uid: Option<String>) -> ClusterContext {
         ClusterContext {
             identity: ClusterIdentity::new(api.name(), feed.config.is_registered(), identities, known_uid),

@@ -161,7 +161,7 @@ impl<'a> StreamDecoder<'a> {
         if let Some(uid) = facts.uid.as_deref().map(shorten) {
             if let Some(known) = status.cluster_uid().filter(|known| *known != uid) {
                 let text = format!(
-                    "it runs in another cluster (UID {uid}, expected {known}); to accept that, change the cluster's entry \
+                    "it runs in another cluster (UID {uid}, expected {known}); to accept that, change the cluster's address \
                      and reload, or delete its snapshot and restart"
                 );
                 return Err(LinkError::new(ErrorReason::Identity, text));
