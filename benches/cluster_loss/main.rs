@@ -313,7 +313,7 @@ impl TestDaemon {
 
     fn send(&self, cluster: u16, update: Update) -> Result<(), Box<dyn Error>> {
         self.runtime
-            .block_on(self.updates.send((SharedClusterId::new(ClusterId(cluster)), update)))
+            .block_on(self.updates.send((SharedClusterId::new(ClusterId(cluster)), update.into())))
             .map_err(|_| "the publisher has stopped".into())
     }
 
@@ -365,7 +365,7 @@ impl TestDaemon {
         let updates = self.updates.clone();
         self.runtime.spawn(async move {
             for update in list {
-                let _ = updates.send((SharedClusterId::new(ClusterId(LOST_CLUSTER)), update)).await;
+                let _ = updates.send((SharedClusterId::new(ClusterId(LOST_CLUSTER)), update.into())).await;
                 // The sources do the same.
                 yield_if_due();
             }

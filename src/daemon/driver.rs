@@ -33,7 +33,7 @@ use crate::pacing::wait_until;
 use crate::peering::{CopyWriter, SourceProgress};
 use crate::report::{Inspector, InspectorClient, InspectorRequest};
 use crate::source::status::SourceStatus;
-use crate::source::{SharedClusterId, SourceMessage};
+use crate::source::{SharedClusterId, SourceData, SourceMessage};
 
 /// Capacity of the queue of cluster updates. Tasks that read clusters wait while the queue is full.
 pub const MAX_QUEUED_UPDATES: usize = 1_024;
@@ -252,23 +252,36 @@ impl Driver {
     fn apply_updates(&mut self, first: SourceMessage, queue: &mut mpsc::Receiver<SourceMessage>) -> u64 {
         let queued = std::iter::from_fn(|| queue.try_recv().ok());
         let mut count = 0;
-        for (number, update) in std::iter::once(first).chain(queued).take(UPDATES_PER_BATCH) {
-            let cluster = number.get();
-            if update.kind() == ObjectKind::Directive {
-                self.handle(Event::WallClock(Timestamp::now()));
+        for (number, data) in std::iter::once(first).chain(queued).take(UPDATES_PER_BATCH) {
+            match data {
+                SourceData::Update(update) => self.apply_update(number.get(), update),
+                SourceData::LastCopy(copy) => self.restore_last_copy(number.get(), copy),
             }
-            let config = self.control.config();
-            if config.shared_cluster() == Some(cluster) {
-                self.copy_writer.record(
-                    &config.cluster(cluster).name,
-                    &update,
-                    config.limits.objects_per_cluster as usize,
-                );
-            }
-            self.handle(Event::ClusterUpdate(cluster, update));
             count += 1;
         }
         count
+    }
+
+    fn apply_update(&mut self, cluster: ClusterId, update: Update) {
+        if update.kind() == ObjectKind::Directive {
+            self.handle(Event::WallClock(Timestamp::now()));
+        }
+        let config = self.control.config();
+        if config.shared_cluster() == Some(cluster) {
+            self.copy_writer.record(&config.cluster(cluster).name, &update, config.limits.objects_per_cluster as usize);
+        }
+        self.handle(Event::ClusterUpdate(cluster, update));
+    }
+
+    /// Restores a cluster from the last copy of its peer, and saves it, because that copy ends with the peer's process.
+    fn restore_last_copy(&mut self, cluster: ClusterId, copy: RestoredCluster) {
+        // During a reload, the source can miss that its earlier lists have synced the cluster.
+        if self.control.index().is_synced(cluster) {
+            return;
+        }
+        self.handle(Event::WallClock(Timestamp::now()));
+        self.handle(Event::Restored(cluster, copy));
+        self.perform(Action::SaveSnapshot(cluster));
     }
 
     fn report_contacts(&mut self) {
@@ -362,6 +375,7 @@ impl Driver {
         }
         let has_directives = self.control.directives().directives(cluster).next().is_some();
         self.source(cluster).set_inherited(ObjectKind::Directive, has_directives);
+        self.source(cluster).set_has_cluster_data(self.control.index().is_synced(cluster));
     }
 
     fn handle(&mut self, event: Event) {

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use signpost_core::control::Control;
@@ -15,7 +16,7 @@ use signpost_core::model::{ClusterId, Label};
 use signpost_core::pacing::paced;
 use tokio::sync::{Notify, broadcast};
 
-use super::progress::{NOT_LISTED, SourceProgress};
+use super::progress::{NO_CONTACT, NOT_LISTED, SourceProgress};
 use super::stream::{Subscription, WrittenBallot};
 use crate::source::convert::{ballot_annotations, is_valid_key};
 use crate::source::peer::format::{ClusterFacts, KindVersions, StreamLine, pack};
@@ -35,18 +36,40 @@ pub struct ClusterCopy {
     pub lists_requested: Notify,
 }
 
-/// Content of a [`ClusterCopy`]. One lock covers both fields, so a new stream neither misses nor repeats a change.
+/// Content of a [`ClusterCopy`]. One lock covers all fields, so a new stream neither misses nor repeats a change.
 struct CopyState {
     lines: StoredLines,
-    /// State that all streams share, or the reason why this replica serves none. Dropping the state ends the streams.
+    /// State that all streams share, or the reason why this replica serves none.
     served: Result<ServedCluster, &'static str>,
+    /// Description of `lines` for readers that have nothing; `None` if the lines were never served, or are void.
+    last_copy: Option<LastCopy>,
 }
 
 impl Default for CopyState {
     /// Returns a copy without objects, which serves no streams.
     fn default() -> CopyState {
-        CopyState { lines: StoredLines::default(), served: Err(NOT_LISTED) }
+        CopyState { lines: StoredLines::default(), served: Err(NOT_LISTED), last_copy: None }
     }
+}
+
+impl CopyState {
+    /// Ends all streams, and refuses new ones for this `reason`.
+    fn stop_serving(&mut self, reason: &'static str) {
+        // This drops the queues, which ends the streams.
+        if let Ok(ServedCluster { facts, progress, versions, status, .. }) =
+            std::mem::replace(&mut self.served, Err(reason))
+        {
+            self.last_copy = Some(LastCopy { facts, progress, versions, status });
+        }
+    }
+}
+
+/// Fields of the [`ServedCluster`] at the time when this replica last stopped serving.
+struct LastCopy {
+    facts: ClusterFacts,
+    progress: SourceProgress,
+    versions: KindVersions,
+    status: Arc<SourceStatus>,
 }
 
 impl Default for ClusterCopy {
@@ -62,12 +85,21 @@ impl ClusterCopy {
     pub fn subscribe(&self) -> Result<Subscription, &'static str> {
         let state = self.lock();
         let served = state.served.as_ref().map_err(|reason| *reason)?;
-        let mut lines = vec![
-            StreamLine::Cluster(served.facts.clone()).encode(),
-            StreamLine::Versions(served.versions.clone()).encode(),
-        ];
-        lines.extend(state.lines.list(&ObjectKind::ALL, &served.progress));
+        let lines = state.lines.start_of_stream(&served.facts, &served.versions, &served.progress);
         Ok(Subscription::new(lines, served.changes.subscribe(), served.ballots.subscribe(), served.status.clone()))
+    }
+
+    /// Returns a stream that ends after the lists, and the time since the last contact with the API server. Returns `None`
+    /// unless this replica has served its cluster, and now cannot read its API server.
+    pub fn last_copy(&self) -> Option<(Subscription, Duration)> {
+        let state = self.lock();
+        if !matches!(state.served, Err(NO_CONTACT)) {
+            return None;
+        }
+        let LastCopy { facts, progress, versions, status } = state.last_copy.as_ref()?;
+        let last_contact = status.last_contact()?;
+        let lines = state.lines.start_of_stream(facts, versions, progress);
+        Some((Subscription::without_changes(lines, status.clone()), status.now() - last_contact))
     }
 
     /// Returns how far the source had read the API server when the copy was last brought up to date. The error says why
@@ -109,6 +141,14 @@ impl StoredLines {
     /// Returns the keys of all stored objects of `kind`.
     fn object_keys(&self, kind: ObjectKind) -> Vec<ObjectKey> {
         self.by_kind[kind as usize].keys().cloned().collect()
+    }
+
+    /// Returns the first lines of a stream: the cluster's `facts`, its `versions`, and the lists of all kinds.
+    fn start_of_stream(&self, facts: &ClusterFacts, versions: &KindVersions, progress: &SourceProgress) -> Vec<Bytes> {
+        let mut lines =
+            vec![StreamLine::Cluster(facts.clone()).encode(), StreamLine::Versions(versions.clone()).encode()];
+        lines.extend(self.list(&ObjectKind::ALL, progress));
+        lines
     }
 
     /// Returns the lines with which a reader replaces all its objects of `kinds`: a start line that says whether each kind
@@ -374,8 +414,11 @@ impl CopyWriter {
             (Ok(served), Ok(reading)) => served.send_differences(reading, changes, &state.lines),
             // There are no readers yet. Each new one starts with the whole copy.
             (Err(_), Ok(reading)) => state.served = Ok(ServedCluster::new(reading, status.clone())),
-            // This drops the queues, which ends all streams.
-            (_, Err(reason)) => state.served = Err(reason),
+            (_, Err(reason)) => state.stop_serving(reason),
+        }
+        // A reload has discarded the objects, because the new configuration excludes some of them. The lines still have these.
+        if !is_synced {
+            state.last_copy = None;
         }
     }
 

@@ -16,7 +16,7 @@ const MAX_CONTACT_AGE: Duration = Duration::from_secs(33);
 /// Reason for serving no streams: the first lists of the own cluster are not complete.
 pub(super) const NOT_LISTED: &str = "this replica has not listed its cluster yet";
 /// Reason for serving no streams: the copy may be outdated.
-const NO_CONTACT: &str = "this replica cannot read its API server";
+pub(super) const NO_CONTACT: &str = "this replica cannot read its API server";
 
 /// Record of how far the source had read each kind of object from the API server at one moment.
 ///

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use h2::server::{Connection, SendResponse};
 use h2::{RecvStream, SendStream};
+use http::header::AGE;
 use http::{Request, Response, StatusCode};
 use signpost_core::metrics::Scrape;
 use signpost_core::model::Label;
@@ -27,7 +28,9 @@ use tracing::{debug, error, info, warn};
 use super::{ClusterCopy, StreamEnd, Subscription};
 use crate::config::SharedConfig;
 use crate::net::connections::{ConnectionPermit, Connections};
-use crate::source::peer::format::{KindVersions, MAX_CATCH_UP, MAX_HEADER_SIZE, PATH, REQUEST_HEADER, StreamRequest};
+use crate::source::peer::format::{
+    KindVersions, LAST_COPY_STATUS, MAX_CATCH_UP, MAX_HEADER_SIZE, PATH, REQUEST_HEADER, StreamRequest,
+};
 use crate::source::peer::tls::{PinnedKeys, is_own_key_rejected};
 
 /// Maximum number of connections without a stream. A further one displaces the oldest.
@@ -40,7 +43,7 @@ const MAX_STREAMS: usize = 32;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after which a stream ends if its reader takes no data, or acknowledges none.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time in which the last message can reach a reader. Closing a socket with unread data would reset the connection.
+/// Time in which a TLS alert can reach a client. Closing a socket with unread data would reset the connection.
 const CLOSE_TIME: Duration = Duration::from_secs(1);
 /// Minimum time between two lists of the own cluster that readers cause.
 const RELIST_INTERVAL: Duration = Duration::from_secs(5);
@@ -116,6 +119,15 @@ struct ReceivedRequest {
     request: Request<RecvStream>,
     responder: SendResponse<Bytes>,
     connection: Connection<TlsStream<TcpStream>, Bytes>,
+}
+
+/// Successful response to a request.
+struct AdmittedRequest {
+    subscription: Subscription,
+    /// Age of the data if the reader gets only the last copy.
+    last_copy_age: Option<Duration>,
+    /// Permit that counts the stream against the limit of the reader's cluster.
+    permit: OwnedSemaphorePermit,
 }
 
 /// Error response to a request.
@@ -212,10 +224,11 @@ impl PeerServer {
         }
 
         // The end of the response is only queued so far. While it is sent, the connection counts as pending again, so that
-        // peers that never close their connections cannot exhaust the file descriptors.
+        // peers that never close their connections cannot exhaust the file descriptors. The rest of a last copy can need
+        // several round trips.
         let mut pending = self.pending_connections.admit_pending();
         tokio::select! {
-            _ = timeout(CLOSE_TIME, connection.accept()) => {}
+            _ = timeout(SEND_TIMEOUT, connection.accept()) => {}
             () = wait_until_displaced(&mut pending) => {}
         }
     }
@@ -266,8 +279,7 @@ impl PeerServer {
     ) -> Result<(), h2::Error> {
         let PeerReader { address, cluster, .. } = reader;
         let mut head = Response::new(());
-        // The permit counts this stream against the limit of the reader's cluster until the function returns.
-        let (subscription, _permit) = match self.admit_request(reader, &request).await {
+        let admitted = match self.admit_request(reader, &request).await {
             Ok(admitted) => admitted,
             Err(RefusedRequest { reason, status, message }) => {
                 self.record_refusal(reason, Some(*address), &message);
@@ -277,7 +289,15 @@ impl PeerServer {
             }
         };
 
-        info!(%cluster, %address, "serving a peer");
+        // The permit is held until the function returns.
+        let AdmittedRequest { subscription, last_copy_age, permit: _permit } = admitted;
+        if let Some(age) = last_copy_age {
+            info!(%cluster, %address, age_seconds = age.as_secs(), "sending the last copy to a peer");
+            *head.status_mut() = LAST_COPY_STATUS;
+            head.headers_mut().insert(AGE, age.as_secs().into());
+        } else {
+            info!(%cluster, %address, "serving a peer");
+        }
         let mut body = responder.send_response(head, false)?;
         // The result is `None` if the server stops, which is no refusal.
         if let Some(result) = stop.run_until_cancelled(self.send_stream(reader, subscription, &mut body)).await {
@@ -289,14 +309,14 @@ impl PeerServer {
     }
 
     /// Decides whether `reader` gets a stream: its request must be valid, its cluster must be below the limit of streams, and
-    /// the copy must be current. Returns the stream, and a permit that the caller holds while it sends the stream.
+    /// the copy must be current, unless the reader accepts the last one.
     async fn admit_request(
         &self,
         reader: &PeerReader,
         request: &Request<RecvStream>,
-    ) -> Result<(Subscription, OwnedSemaphorePermit), RefusedRequest> {
+    ) -> Result<AdmittedRequest, RefusedRequest> {
         let permits = self.stream_permits(&reader.cluster);
-        let reader_versions = self.check_request(reader, request).map_err(|message| RefusedRequest {
+        let parameters = self.check_request(reader, request).map_err(|message| RefusedRequest {
             reason: PeerRefusal::Request,
             status: StatusCode::FORBIDDEN,
             message,
@@ -306,12 +326,18 @@ impl PeerServer {
             status: StatusCode::TOO_MANY_REQUESTS,
             message: format!("{} already has {MAX_STREAMS} streams", reader.cluster),
         })?;
-        let subscription = self.subscribe_when_caught_up(&reader_versions).await.map_err(|message| RefusedRequest {
-            reason: PeerRefusal::Unavailable,
-            status: StatusCode::SERVICE_UNAVAILABLE,
-            message: message.to_owned(),
-        })?;
-        Ok((subscription, permit))
+        if parameters.accepts_last_copy
+            && let Some((subscription, age)) = self.copy.last_copy()
+        {
+            return Ok(AdmittedRequest { subscription, last_copy_age: Some(age), permit });
+        }
+        let subscription =
+            self.subscribe_when_caught_up(&parameters.versions).await.map_err(|message| RefusedRequest {
+                reason: PeerRefusal::Unavailable,
+                status: StatusCode::SERVICE_UNAVAILABLE,
+                message: message.to_owned(),
+            })?;
+        Ok(AdmittedRequest { subscription, last_copy_age: None, permit })
     }
 
     /// Returns the semaphore that limits the number of streams to the instances of `cluster`. The first call creates it.
@@ -321,8 +347,8 @@ impl PeerServer {
     }
 
     /// Decodes the request of `reader`, and checks that its configuration gives both clusters the same names as that of this
-    /// instance. Returns the resourceVersions of the data that the reader already has, or the message for a refusal.
-    fn check_request(&self, reader: &PeerReader, request: &Request<RecvStream>) -> Result<KindVersions, String> {
+    /// instance. Returns the parameters of the request, or the message for a refusal.
+    fn check_request(&self, reader: &PeerReader, request: &Request<RecvStream>) -> Result<StreamRequest, String> {
         let Some(parameters) = decode_request(request) else {
             return Err(format!("{} has sent an unknown request; compare the versions of Signpost", reader.cluster));
         };
@@ -341,7 +367,7 @@ impl PeerServer {
                 reader.cluster, parameters.cluster
             ));
         }
-        Ok(parameters.versions)
+        Ok(parameters)
     }
 
     /// Starts a stream as soon as the copy is at least as new as `reader_versions`. The reader may have newer objects from

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::broadcast::{Receiver, error::RecvError};
+use tokio::sync::broadcast::{Receiver, Sender, error::RecvError};
 use tokio::time::{Instant, sleep_until};
 
 use crate::source::peer::format::{HEARTBEAT_INTERVAL, MAX_KNOWN_BALLOTS, StreamLine, pack};
@@ -70,6 +70,12 @@ impl Subscription {
             next_heartbeat: None,
             status,
         }
+    }
+
+    /// Creates a stream that sends `lines`, and then ends with [`StreamEnd::Unavailable`].
+    pub(super) fn without_changes(lines: Vec<Bytes>, status: Arc<SourceStatus>) -> Subscription {
+        // Both queues are closed, because their senders are dropped at once.
+        Subscription::new(lines, Sender::new(1).subscribe(), Sender::new(1).subscribe(), status)
     }
 
     /// Waits for the next block to send to the reader. No block is lost if the call is cancelled.

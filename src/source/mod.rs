@@ -21,6 +21,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use signpost_core::control::RestoredCluster;
 use signpost_core::index::Update;
 use signpost_core::model::{ClusterId, Label};
 use signpost_core::settings;
@@ -50,7 +51,20 @@ pub fn directive_namespace(cluster: &settings::ClusterConfig) -> Option<&Label> 
 
 /// Message from a task that reads a cluster to the task that publishes answers: the cluster's ID and the changed objects.
 /// The ID comes from the reading task, never from an object, so that one cluster cannot speak for another.
-pub type SourceMessage = (SharedClusterId, Update);
+pub type SourceMessage = (SharedClusterId, SourceData);
+
+/// Content of a [`SourceMessage`].
+pub enum SourceData {
+    Update(Update),
+    /// Objects from a peer that cannot read its API server. They are used like those of a snapshot.
+    LastCopy(RestoredCluster),
+}
+
+impl From<Update> for SourceData {
+    fn from(update: Update) -> SourceData {
+        SourceData::Update(update)
+    }
+}
 
 /// Current ID of the cluster that a source (reader task) reads. IDs shift when registered clusters are added or removed,
 /// while the sources keep running. Updates therefore carry this shared value, and the receiver reads the ID when it

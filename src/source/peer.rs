@@ -10,14 +10,17 @@ pub mod tls;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use jiff::Timestamp;
+use signpost_core::control::RestoredCluster;
+use signpost_core::index::Update;
 use signpost_kube::{ErrorReason, shorten};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 pub use self::client::{PeerClient, PeerStream};
 pub use self::decoder::StreamDecoder;
-use super::Feed;
 use super::status::SourceStatus;
+use super::{Feed, SourceData};
 
 /// Subject of the [condition](super::conditions::Conditions::set_error) that says why the link is down.
 const LINK_CONDITION: &str = "its peer";
@@ -90,7 +93,16 @@ async fn follow(client: &PeerClient, feed: &Feed) {
 
 /// Reads one stream until it fails, or until `feed.relist` asks for all objects again, which needs a new stream.
 async fn read_stream(client: &PeerClient, feed: &Feed, decoder: &mut StreamDecoder<'_>) -> Result<(), LinkError> {
-    let mut stream = client.open(decoder.start_stream()).await?;
+    let versions = decoder.start_stream();
+    let mut stream = if feed.status.has_cluster_data() {
+        client.open(versions).await?
+    } else {
+        client.open_or_get_last_copy(versions).await?
+    };
+    if let Some(age) = stream.last_copy_age {
+        read_last_copy(stream, age, feed, decoder).await?;
+        return Err(LinkError::new(ErrorReason::Server, "it cannot read its API server, and has sent its last copy"));
+    }
     loop {
         // A stream starts with lists of all objects. A request for new lists waits until these are complete.
         let had_all_objects = decoder.is_listed();
@@ -102,7 +114,10 @@ async fn read_stream(client: &PeerClient, feed: &Feed, decoder: &mut StreamDecod
         let result = decoder.decode(&block, &mut updates);
         for update in updates {
             // The queue is only closed while the process ends.
-            let _ = feed.updates.send((feed.cluster.clone(), update)).await;
+            let _ = feed.updates.send((feed.cluster.clone(), update.into())).await;
+        }
+        if decoder.is_listed() {
+            feed.status.set_has_cluster_data(true);
         }
         // The updates before an invalid line still count.
         result?;
@@ -114,4 +129,36 @@ async fn read_stream(client: &PeerClient, feed: &Feed, decoder: &mut StreamDecod
         // While blocks are buffered, the loop may never suspend. This yields to the other clusters on the thread.
         tokio::task::coop::consume_budget().await;
     }
+}
+
+/// Reads the lists in the last copy of a peer that has had no contact with its API server for the time `age`. The server
+/// restores them like a snapshot of that time, so they count as stale until a stream replaces them.
+async fn read_last_copy(
+    mut stream: PeerStream,
+    age: Duration,
+    feed: &Feed,
+    decoder: &mut StreamDecoder<'_>,
+) -> Result<(), LinkError> {
+    let written = Timestamp::now().checked_sub(age).map_err(LinkError::invalid)?;
+    let mut updates = Vec::new();
+    while !decoder.is_listed() {
+        // The lists become updates at their end. A copy has no updates before that, so none may pile up.
+        updates.clear();
+        decoder.decode(&stream.next_block().await?, &mut updates)?;
+        tokio::task::coop::consume_budget().await;
+    }
+
+    let mut objects = Vec::new();
+    for update in updates {
+        match update {
+            Update::Reset { objects: listed, .. } => objects.extend(listed),
+            Update::Apply(object) => objects.push(object),
+            Update::Delete(..) => {}
+        }
+    }
+    let copy = RestoredCluster { written, objects, ..RestoredCluster::default() };
+    // The queue is only closed while the process ends.
+    let _ = feed.updates.send((feed.cluster.clone(), SourceData::LastCopy(copy))).await;
+    feed.status.set_has_cluster_data(true);
+    Ok(())
 }

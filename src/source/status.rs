@@ -31,6 +31,8 @@ pub struct SourceStatus {
     forbidden: [AtomicBool; ObjectKind::ALL.len()],
     /// Kinds of which the server had objects before the source started.
     inherited: [AtomicBool; ObjectKind::ALL.len()],
+    /// True if the cluster is synced or restored, or if its peer's lists are on their way to the index.
+    has_cluster_data: AtomicBool,
     /// Required kinds whose last request has failed.
     unreadable: [AtomicBool; ObjectKind::ALL.len()],
     conditions: Mutex<Conditions>,
@@ -68,6 +70,7 @@ impl SourceStatus {
             missing: Default::default(),
             forbidden: Default::default(),
             inherited: Default::default(),
+            has_cluster_data: AtomicBool::new(false),
             unreadable: Default::default(),
             conditions: Mutex::default(),
             sync_point: Mutex::default(),
@@ -146,6 +149,15 @@ impl SourceStatus {
 
     pub fn is_inherited(&self, kind: ObjectKind) -> bool {
         self.inherited[kind as usize].load(Ordering::Relaxed)
+    }
+
+    /// Sets whether the server has the cluster's objects, of whatever age. Without them, it accepts a peer's last copy.
+    pub fn set_has_cluster_data(&self, has_data: bool) {
+        self.has_cluster_data.store(has_data, Ordering::Relaxed);
+    }
+
+    pub fn has_cluster_data(&self) -> bool {
+        self.has_cluster_data.load(Ordering::Relaxed)
     }
 
     /// Sets whether a required kind cannot be read. Responses about other kinds are then no contact, because the cluster's

@@ -236,6 +236,47 @@ fn a_replica_serves_only_what_it_has_listed_and_gives_way_if_it_loses_its_api_se
 }
 
 #[test]
+fn a_replica_without_its_api_server_gives_its_last_copy_only_to_a_reader_that_has_nothing() {
+    const FROM_SNAPSHOT: &str = "signpost_cluster_from_snapshot{cluster=\"cluster-1\"}";
+    const REFUSAL: &str = "status 503: this replica cannot read its API server";
+    let pair = Pair::new();
+    let replica = pair.replica(|_| {});
+    let restarted = pair.reader(pair.with_state("restarted"));
+    expect_address(&restarted, 1);
+    restarted.stop();
+    let running = pair.reader(|_| {});
+    put_service(&pair.api, "shop", 2, true);
+    expect_address(&running, 2);
+    pair.api.set_running(false);
+    expect_status(&running, REFUSAL);
+    let outage_seen = jiff::Timestamp::now();
+    expect_metric(&running, FROM_SNAPSHOT, 0.0);
+
+    let restarted = pair.reader(pair.with_state("restarted"));
+    expect_status(&restarted, REFUSAL);
+    has_address(&restarted, 1).unwrap();
+
+    // Without the copy, this reader would not be ready in time.
+    let new = pair.reader(|setup| setup.sync_wait = Duration::from_secs(600));
+    has_address(&new, 2).unwrap();
+    expect_status(&new, REFUSAL);
+    expect_metric(&new, FROM_SNAPSHOT, 1.0);
+    expect_metric(&new, LINK_UP, 0.0);
+    let status: Value = new.run_with_status(&["status", "-o", "json"]).1.parse().unwrap();
+    let time: jiff::Timestamp = status["clusters"][0]["snapshotTime"].as_str().unwrap().parse().unwrap();
+    // The age is in whole seconds, and takes some time to arrive.
+    assert!(time.duration_since(outage_seen).as_secs() < 5, "{time} is after {outage_seen}");
+    let log = fs::read_to_string(replica.log_file()).unwrap();
+    assert_eq!(log.matches("sending the last copy").count(), 1);
+
+    put_service(&pair.api, "shop", 3, true);
+    pair.api.set_running(true);
+    expect_address(&new, 3);
+    expect_metric(&new, FROM_SNAPSHOT, 0.0);
+    expect_metric(&new, LINK_UP, 1.0);
+}
+
+#[test]
 fn older_data_never_replaces_newer_data_unless_a_backup_was_restored() {
     let pair = Pair::new();
     let (_replica, reader) = pair.both(|_| {});

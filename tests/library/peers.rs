@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use serde_json::{Value, json};
 use signpost::daemon::LoadedConfig;
-use signpost::peering::{StreamEnd, Subscription};
+use signpost::peering::{SourceProgress, StreamEnd, Subscription};
 use signpost::source::peer::StreamDecoder;
 use signpost::source::peer::format::{pack, unpack};
 use signpost::source::status::{ErrorReason, KindProgress, SourceStatus};
@@ -308,6 +308,33 @@ fn a_slow_reader_loses_its_stream_and_delays_nobody() {
         assert_ne!(read_all(&mut fast), "");
     }
     assert_eq!(next_block(&mut slow), Some(Err(StreamEnd::SlowReader)));
+}
+
+#[test]
+fn the_last_copy_has_the_lists_and_their_age_and_then_ends() {
+    let (mut sender, mut stream) = new_sender(objects("shop", json!({})));
+    let lists = read_all(&mut stream);
+    assert!(sender.copy.last_copy().is_none(), "a working replica has a stream");
+
+    // The last contact was at the start of a process that has run for a minute.
+    let status = Arc::new(SourceStatus::new(Instant::now() - Duration::from_secs(60)));
+    status.record_contact(START);
+    let cluster = LOADED.config.cluster(OWN);
+    let current = SourceProgress::read(cluster, &sender.status);
+    let silent = SourceProgress::read(cluster, &status);
+    sender.writer.publish(&mut sender.control, OWN, &status, silent.clone());
+    sender.writer.publish(&mut sender.control, OWN, &status, current);
+    sender.writer.publish(&mut sender.control, OWN, &status, silent.clone());
+
+    assert!(sender.copy.subscribe().is_err());
+    let (mut copy, age) = sender.copy.last_copy().unwrap();
+    assert!(age >= Duration::from_secs(60), "{age:?}");
+    assert_eq!(next_block(&mut copy), Some(Ok(lists)));
+    assert_eq!(next_block(&mut copy), Some(Err(StreamEnd::Unavailable)));
+
+    // A reload that excludes objects leaves an index that is not synced.
+    sender.writer.publish(&mut new_control(&LOADED.config, &LOADED.zones), OWN, &status, silent);
+    assert!(sender.copy.last_copy().is_none());
 }
 
 #[test]

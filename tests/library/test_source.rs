@@ -10,7 +10,7 @@ use signpost::source::convert::{self, Converted};
 use signpost::source::kube;
 use signpost::source::places::DiscoveredPlaces;
 use signpost::source::status::{ErrorReason, SourceStatus};
-use signpost::source::{Feed, SharedClusterId, SourceMessage, raw};
+use signpost::source::{Feed, SharedClusterId, SourceData, SourceMessage, raw};
 use signpost_core::index::{Object, ObjectKey, Update};
 use signpost_core::model::{ClusterId, Label};
 use signpost_core::settings::{self, ClusterSource, ExportRule, IngressRanges, Namespaces};
@@ -202,7 +202,8 @@ impl TestSource {
         while !condition(self) {
             tokio::select! {
                 message = self.updates.recv() => {
-                    let (_, update) = message.unwrap_or_else(|| panic!("the source ended while waiting for {state}"));
+                    let (_, data) = message.unwrap_or_else(|| panic!("the source ended while waiting for {state}"));
+                    let SourceData::Update(update) = data else { panic!("only peers send copies") };
                     self.apply(update);
                 }
                 // The source runs on this thread. An interval would leave it no time if the condition is slow.

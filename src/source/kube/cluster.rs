@@ -58,7 +58,7 @@ impl ClusterContext {
     /// full. If that task has ended, the process is shutting down. The call then blocks until this cluster's reader is
     /// stopped.
     pub async fn send(&self, update: Update) {
-        if self.feed.updates.send((self.feed.cluster.clone(), update)).await.is_err() {
+        if self.feed.updates.send((self.feed.cluster.clone(), update.into())).await.is_err() {
             self.feed.stop.cancelled().await;
         }
     }

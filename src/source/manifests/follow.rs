@@ -130,7 +130,7 @@ impl ManifestSource {
         self.report(&state.problems, state.more_problems);
         self.store(state);
         for update in updates {
-            self.feed.updates.send((self.feed.cluster.clone(), update)).await.map_err(|_| ReceiverClosed)?;
+            self.feed.updates.send((self.feed.cluster.clone(), update.into())).await.map_err(|_| ReceiverClosed)?;
         }
         self.feed.status.count_list();
         Ok(())

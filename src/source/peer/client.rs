@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
+use http::header::AGE;
+use http::{StatusCode, response};
 use signpost_core::model::Label;
 use signpost_core::settings::{PeerIdentity, PeerLink};
 use signpost_kube::{AccessError, ErrorReason, shorten};
@@ -17,7 +19,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::LinkError;
 use super::addresses::PeerAddresses;
-use super::format::{KindVersions, MAX_CATCH_UP, MAX_HEADER_SIZE, PATH, REQUEST_HEADER, StreamRequest, unpack};
+use super::format::{
+    KindVersions, LAST_COPY_STATUS, MAX_CATCH_UP, MAX_HEADER_SIZE, PATH, REQUEST_HEADER, StreamRequest, unpack,
+};
 use super::tls::{PinnedKeys, is_own_key_rejected};
 
 /// Time without data after which a connection counts as broken. It covers three lost heartbeats.
@@ -35,6 +39,8 @@ pub struct PeerClient {
 
 /// Body of a peer's response. Dropping it closes the connection.
 pub struct PeerStream {
+    /// Age of the data if the peer cannot read its API server, and sends only its last copy.
+    pub last_copy_age: Option<Duration>,
     body: RecvStream,
     received: BytesMut,
     /// Task that drives the connection. `body` reports its errors.
@@ -51,11 +57,26 @@ impl PeerClient {
 
     /// Requests a stream whose data is at least as new as `versions`.
     pub async fn open(&self, versions: KindVersions) -> Result<PeerStream, LinkError> {
+        self.send(self.parameters(versions)).await
+    }
+
+    /// Requests a stream, or else the last copy of a replica that cannot read its API server.
+    pub(super) async fn open_or_get_last_copy(&self, versions: KindVersions) -> Result<PeerStream, LinkError> {
+        self.send(StreamRequest { accepts_last_copy: true, ..self.parameters(versions) }).await
+    }
+
+    fn parameters(&self, versions: KindVersions) -> StreamRequest {
+        let reader = self.identity.cluster.clone();
+        StreamRequest { cluster: self.cluster.clone(), reader, versions, accepts_last_copy: false }
+    }
+
+    /// Sends a request on a new connection. Returns the body of a successful response.
+    async fn send(&self, parameters: StreamRequest) -> Result<PeerStream, LinkError> {
         let socket = self.addresses.lock().await.connect().await?;
         let socket = within(MAX_SILENCE, "the TLS handshake", self.authenticate(socket)).await??;
-        let response = within(MAX_CATCH_UP + MAX_SILENCE, "the response", self.request(socket, versions)).await?;
+        let response = within(MAX_CATCH_UP + MAX_SILENCE, "the response", self.request(socket, &parameters)).await?;
         // In TLS 1.3, the client's handshake ends before the server has checked its key.
-        let (status, mut stream) = match response {
+        let (head, mut stream) = match response {
             Ok(response) => response,
             Err(error) if is_own_key_rejected(&error) => {
                 let PeerIdentity { cluster, key } = &self.identity;
@@ -68,15 +89,19 @@ impl PeerClient {
             Err(error) => return Err(lost(error)),
         };
 
-        let reason = match status {
-            200 => return Ok(stream),
-            403 => ErrorReason::Identity,
-            429 => ErrorReason::Throttled,
-            503 => ErrorReason::Server,
+        let reason = match head.status {
+            StatusCode::OK => return Ok(stream),
+            LAST_COPY_STATUS if parameters.accepts_last_copy => {
+                let age = read_age(&head).ok_or_else(|| LinkError::invalid("the last copy has no age"))?;
+                return Ok(PeerStream { last_copy_age: Some(age), ..stream });
+            }
+            StatusCode::FORBIDDEN => ErrorReason::Identity,
+            StatusCode::TOO_MANY_REQUESTS => ErrorReason::Throttled,
+            StatusCode::SERVICE_UNAVAILABLE => ErrorReason::Server,
             _ => ErrorReason::Status,
         };
         let text = shorten(&String::from_utf8_lossy(&stream.next_data().await.unwrap_or_default()));
-        Err(LinkError::new(reason, format!("status {status}: {text}")))
+        Err(LinkError::new(reason, format!("status {}: {text}", head.status.as_u16())))
     }
 
     /// Lets the next request go to the address of the last one, which has not failed. Otherwise, the next address comes first.
@@ -103,19 +128,16 @@ impl PeerClient {
         Err(LinkError::new(ErrorReason::Tls, text))
     }
 
-    /// Starts HTTP/2 on `socket`, and requests data that is at least as new as `versions`. Returns the status and the body
-    /// of the response.
+    /// Starts HTTP/2 on `socket`, and sends the request. Returns the head and the body of the response.
     async fn request(
         &self,
         socket: TlsStream<TcpStream>,
-        versions: KindVersions,
-    ) -> Result<(u16, PeerStream), h2::Error> {
+        parameters: &StreamRequest,
+    ) -> Result<(response::Parts, PeerStream), h2::Error> {
         let mut builder = h2::client::Builder::new();
         builder.initial_window_size(WINDOW).initial_connection_window_size(WINDOW);
         builder.enable_push(false).max_header_list_size(MAX_HEADER_SIZE);
         let (mut sender, connection) = builder.handshake::<_, Bytes>(socket).await?;
-        let parameters =
-            StreamRequest { cluster: self.cluster.clone(), reader: self.identity.cluster.clone(), versions };
         let request = http::Request::get(format!("https://{}{PATH}", self.cluster))
             .header(REQUEST_HEADER, serde_json::json!(parameters).to_string())
             .body(())
@@ -123,7 +145,7 @@ impl PeerClient {
         let (response, _) = sender.send_request(request, true)?;
         let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
         let (head, body) = response.await?.into_parts();
-        Ok((head.status.as_u16(), PeerStream { body, received: BytesMut::new(), _connection }))
+        Ok((head, PeerStream { last_copy_age: None, body, received: BytesMut::new(), _connection }))
     }
 }
 
@@ -146,6 +168,12 @@ impl PeerStream {
         self.body.flow_control().release_capacity(data.len()).map_err(lost)?;
         Ok(data)
     }
+}
+
+/// Returns the value of the header `Age` (RFC 9111 section 5.1); `None` if it is missing or invalid.
+fn read_age(head: &response::Parts) -> Option<Duration> {
+    let seconds: u32 = head.headers.get(AGE)?.to_str().ok()?.parse().ok()?;
+    Some(Duration::from_secs(seconds.into()))
 }
 
 /// Runs `work` on an established connection for at most `limit`. `subject` names the awaited event in the error.

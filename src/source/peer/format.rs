@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
@@ -15,6 +16,9 @@ use crate::files::snapshot::SnapshotLine;
 pub const PATH: &str = "/v1/cluster";
 /// Header with the [`StreamRequest`] in JSON.
 pub const REQUEST_HEADER: &str = "signpost-request";
+/// Status of a response with the last copy of a replica that cannot read its API server. The header `Age` has the seconds
+/// since the last contact.
+pub const LAST_COPY_STATUS: StatusCode = StatusCode::NON_AUTHORITATIVE_INFORMATION;
 /// Maximum size of the headers of a request or response, in octets.
 pub const MAX_HEADER_SIZE: u32 = 8 << 10;
 /// Time between two heartbeats.
@@ -33,6 +37,7 @@ pub type KindVersions = BTreeMap<String, u64>;
 
 /// Parameters of the request.
 #[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct StreamRequest {
     /// Cluster that the reader expects.
     pub cluster: Label,
@@ -40,6 +45,9 @@ pub struct StreamRequest {
     pub reader: Label,
     /// Versions of the data that the reader has.
     pub versions: KindVersions,
+    /// True if the reader has no data of the cluster, and prefers an outdated copy to a refusal.
+    #[serde(default)]
+    pub accepts_last_copy: bool,
 }
 
 /// Line of the stream: a JSON object with one key.

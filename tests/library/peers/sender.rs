@@ -15,7 +15,7 @@ pub struct LocalSender {
     pub copy: Arc<ClusterCopy>,
     pub status: Arc<SourceStatus>,
     own: ClusterId,
-    writer: CopyWriter,
+    pub writer: CopyWriter,
 }
 
 impl LocalSender {

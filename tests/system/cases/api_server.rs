@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use signpost::daemon::LoadedConfig;
 use signpost::source::places::DiscoveredPlaces;
 use signpost::source::status::{ErrorReason, SourceStatus};
-use signpost::source::{Feed, SharedClusterId, kube};
+use signpost::source::{Feed, SharedClusterId, SourceData, kube};
 use signpost_core::index::{Object, ObjectKind, Update};
 use signpost_core::model::ClusterId;
 use signpost_core::settings::{self, ClusterSource, Config};
@@ -129,7 +129,9 @@ async fn read_first_lists(cluster: Arc<settings::ClusterConfig>, config: &Config
     let source = tokio::spawn(kube::run(prepared, feed, Arc::default()));
     let mut objects = Vec::new();
     while !missing.is_empty() {
-        match updates.recv().await.expect("the source still runs").1 {
+        let (_, data) = updates.recv().await.expect("the source still runs");
+        let SourceData::Update(update) = data else { panic!("only peers send copies") };
+        match update {
             Update::Reset { kind, objects: listed, .. } => {
                 missing.retain(|missing| *missing != kind);
                 objects.extend(listed);

@@ -84,7 +84,7 @@ pub struct NewSettings {
     pub geo_map: GeoMap,
 }
 
-/// Objects of a cluster as an earlier process has saved them.
+/// Objects of a cluster as an earlier process has saved them, or as a peer last saw them.
 #[derive(Default)]
 pub struct RestoredCluster {
     pub written: Timestamp,

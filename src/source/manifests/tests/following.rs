@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::{cluster, directory, limits, service, slice};
 use crate::source::manifests::*;
 use crate::source::status::{ErrorReason, SourceStatus};
-use crate::source::{Feed, SharedClusterId, SourceMessage};
+use crate::source::{Feed, SharedClusterId, SourceData, SourceMessage};
 
 /// Deadline for changes to take effect. They need a second, or ten seconds for a rescan, but longer on a
 /// loaded machine.
@@ -79,7 +79,8 @@ impl RunningSource {
         fs::rename(self.path(".beside"), self.path(name)).unwrap();
     }
 
-    fn apply(&mut self, (number, update): SourceMessage) {
+    fn apply(&mut self, (number, data): SourceMessage) {
+        let SourceData::Update(update) = data else { panic!("only peers send copies") };
         assert_eq!(number.get(), ClusterId(3));
         match update {
             Update::Apply(object) => self.insert(object),
