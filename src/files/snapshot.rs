@@ -244,6 +244,12 @@ impl SnapshotLine {
         line
     }
 
+    /// Returns the text of the Service's probe, if this version cannot parse it.
+    pub fn unknown_probe(&self) -> Option<&str> {
+        let ports = &self.service.as_ref()?.ports;
+        self.probe.as_deref().filter(|text| ProbeSpec::parse(text, ports).is_err())
+    }
+
     /// Returns the object of the line, if it has one. A probe that this version cannot parse gives way to the default.
     pub fn into_object(self) -> Option<Object> {
         if let Some(service) = self.service {

@@ -41,6 +41,7 @@ mod reduced;
 mod routes;
 mod services;
 mod slices;
+mod unknown_values;
 mod votes;
 
 /// Result of converting a Kubernetes object into the model.

@@ -56,6 +56,8 @@ impl Fault {
     pub const NOT_AN_ADDRESS_TYPE: Fault = fault(Word, "is not IPv4, IPv6 or FQDN");
     pub const NOT_A_NAMESPACE_RULE: Fault = fault(Word, "is not Same, All or Selector");
     pub const NOT_AN_OPERATOR: Fault = fault(Word, "is not In, NotIn, Exists or DoesNotExist");
+    pub const UNKNOWN_TO_THIS_VERSION: Fault =
+        fault(Word, "is unknown to this version of Signpost; the default applies until this instance is upgraded");
     pub const LONG_SELECTOR_TERM: Fault =
         fault(Limit, "has more than 256 values, or is longer than a label can be; this term is ignored");
     pub const DUPLICATE_PORT_NAME: Fault = fault(Port, "is already the name of another port");

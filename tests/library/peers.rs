@@ -365,6 +365,82 @@ fn an_invalid_object_keeps_its_last_valid_state() {
     }
 }
 
+/// Returns the objects that a reader takes from the `put` line `line`, and its report about them.
+fn read_put(line: &Value) -> (Vec<Update>, String) {
+    let feed = new_feed(&LOADED.config, OWN);
+    let cluster = ALL_LINES.lines().next().unwrap();
+    let updates = decode(&mut StreamDecoder::new(&feed), &format!("{cluster}\n{line}\n"));
+    let report = feed.status.conditions().invalid().map(|(_, _, reason)| reason.to_string()).collect();
+    (updates, report)
+}
+
+/// Each case has a field of an object, a value that only a later version knows, and the part that changes with its new value.
+/// A part without a new value leaves its list.
+#[test]
+fn a_value_of_a_later_version_affects_only_its_part_and_is_reported() {
+    let later = json!("later");
+    let null = Some(Value::Null);
+    let missing = Some(json!("missing"));
+    let binding = json!([{"scheme": "https", "port": 80, "alpn": 9}]);
+    let unready = json!([{"name": "a", "protocol": "later", "number": 1}]);
+    for (field, unknown, part, expected) in [
+        ("/service/ports/0/protocol", &later, "/service/ports/0", None),
+        ("/service/readiness/overall/unreadyPorts", &unready, "/service/readiness/overall/unreadyPorts/0", None),
+        ("/service/clusterAddress", &json!({"later": 1}), "", Some(json!({"virtual": []}))),
+        ("/service/gateway/kind", &later, "/service/gateway", null.clone()),
+        ("/service/overrides/minReady", &json!({"later": 1}), "", null.clone()),
+        ("/service/route/annotations/probe", &later, "", null.clone()),
+        ("/service/bindings", &binding, "/service/bindings/0", None),
+        ("/probe", &later, "", null.clone()),
+        ("/slice/ports/0/protocol", &later, "/slice/ports/0", None),
+        ("/import/ports/0/protocol", &later, "/import/ports/0", None),
+        ("/route/rules/0/backends/0/port", &json!({"later": 1}), "", null.clone()),
+        ("/route/ports", &json!([[1, "later"], [80, "http"]]), "/route/ports/0", None),
+        ("/route/parents/0/gateway/kind", &later, "/route/parents/0", None),
+        ("/route/parents/0/accepted", &later, "", missing.clone()),
+        ("/route/parents/0/resolvedRefs", &later, "", missing.clone()),
+        ("/route/annotations/probe", &later, "", null.clone()),
+        ("/gateway/annotations/overrides/minReady", &later, "", null.clone()),
+        ("/gateway/accepted", &later, "", missing.clone()),
+        ("/gateway/programmed", &later, "", missing.clone()),
+        ("/gateway/listeners/0/protocol", &later, "/gateway/listeners/0", None),
+        ("/gateway/listeners/0/routeKinds/0", &later, "", None),
+        ("/gateway/listeners/0/programmed", &later, "", missing.clone()),
+    ] {
+        let field = format!("/put/object{field}");
+        let part = if part.is_empty() { field.clone() } else { format!("/put/object{part}") };
+        let mut checked_lines = 0;
+        for mut line in ALL_LINES.lines().map(|line| line.parse::<Value>().unwrap()) {
+            let Some(value) = line.pointer_mut(&field) else { continue };
+            *value = unknown.clone();
+            let (updates, report) = read_put(&line);
+            match (&expected, part.rsplit_once('/').unwrap()) {
+                (Some(value), _) => *line.pointer_mut(&part).unwrap() = value.clone(),
+                (None, (list, _first)) => drop(line.pointer_mut(list).unwrap().as_array_mut().unwrap().remove(0)),
+            }
+            // Some objects are not valid without the part, such as a Service with a binding for an omitted port.
+            let (expected_updates, expected_report) = read_put(&line);
+            if matches!(expected_updates[..], [Update::Apply(_)]) && expected_report.is_empty() {
+                assert_eq!(updates, expected_updates, "{field}");
+                assert!(report.contains("is unknown to this version of Signpost"), "{field}: {report}");
+                checked_lines += 1;
+            }
+        }
+        assert!(checked_lines > 0, "no object has {field}");
+    }
+}
+
+#[test]
+fn an_object_whose_nature_only_a_later_version_knows_keeps_its_last_valid_state() {
+    for field in ["/put/object/service/exposure", "/put/object/directive/action"] {
+        let mut lines = ALL_LINES.lines().map(|line| line.parse::<Value>().unwrap());
+        let mut line = lines.find(|line| line.pointer(field).is_some()).unwrap();
+        *line.pointer_mut(field).unwrap() = json!("later");
+        let (updates, report) = read_put(&line);
+        assert!(updates.is_empty() && report.contains("unknown variant `later`"), "{updates:?} {report}");
+    }
+}
+
 #[test]
 fn a_replica_without_a_valid_version_of_an_object_does_not_delete_it() {
     let (mut sender, _) = new_sender(Vec::new());

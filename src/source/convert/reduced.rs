@@ -26,6 +26,7 @@ use super::ingresses::MAX_TOTAL_BACKENDS;
 use super::loads::VALIDITY_SECONDS;
 use super::namespaces::{MAX_LABELS, MAX_TERMS, is_within_limits};
 use super::routes::{MAX_MATCHES, MAX_REASON_LENGTH};
+use super::unknown_values::{OBJECT_FALLBACKS, replace_unknown_values};
 use super::{
     Converted, Fault, MAX_ADDRESSES, MAX_BACKENDS, MAX_CLUSTER_IPS, MAX_ENDPOINTS, MAX_HOSTNAMES, MAX_HOSTS,
     MAX_INGRESS, MAX_LISTENERS, MAX_PARENTS, is_in_excluded_namespace,
@@ -62,16 +63,13 @@ pub fn from_reduced(kind: ObjectKind, key: ObjectKey, line: Option<&str>, cluste
         return Converted::Ignored(key);
     }
     match decode(kind, &key, line) {
-        Ok(Object::Service(service)) => select_service(service, key, cluster),
-        Ok(Object::Directive(key, directive)) => {
+        Ok((Object::Service(service), omitted)) => select_service(service, omitted, key, cluster),
+        Ok((Object::Directive(key, directive), omitted)) => {
             let reason = clip(&directive.reason, MAX_TEXT_LENGTH).into();
             let author = clip(&directive.author, MAX_TEXT_LENGTH).into();
-            Converted::Object {
-                object: Object::Directive(key, Directive { reason, author, ..directive }),
-                omitted: Vec::new(),
-            }
+            Converted::Object { object: Object::Directive(key, Directive { reason, author, ..directive }), omitted }
         }
-        Ok(object) => Converted::Object { object, omitted: Vec::new() },
+        Ok((object, omitted)) => Converted::Object { object, omitted },
         Err(problem) => Converted::Malformed { key: Some(key), problem },
     }
 }
@@ -82,7 +80,7 @@ fn is_in_configured_namespace(kind: ObjectKind, key: &ObjectKey, cluster: &Clust
 }
 
 /// Applies the reader's rule for exports, and removes what its zones do not use.
-fn select_service(mut service: Service, key: ObjectKey, cluster: &ClusterConfig) -> Converted {
+fn select_service(mut service: Service, omitted: Vec<Reason>, key: ObjectKey, cluster: &ClusterConfig) -> Converted {
     // With `signpost.dev/address`, the exposure does not show the type.
     let is_load_balancer =
         service.exposure == Exposure::LoadBalancer && (service.exported || service.replaced_status.is_none());
@@ -94,12 +92,30 @@ fn select_service(mut service: Service, key: ObjectKey, cluster: &ClusterConfig)
         service.route = None;
         service.gateway = None;
     }
-    Converted::Object { object: Object::Service(service), omitted: Vec::new() }
+    Converted::Object { object: Object::Service(service), omitted }
 }
 
-fn decode(kind: ObjectKind, key: &ObjectKey, line: Option<&str>) -> Result<Object, Reason> {
+/// Returns the checked object in `line`, and reports of the values in it that only a later version knows.
+fn decode(kind: ObjectKind, key: &ObjectKey, line: Option<&str>) -> Result<(Object, Vec<Reason>), Reason> {
     let line = line.ok_or_else(|| Reason::unreadable(&"the peer has no valid version; its status shows why"))?;
-    let object = JsonObject::Text(line.as_bytes()).decode::<SnapshotLine>()?.into_object();
+    decode_json(kind, key, JsonObject::Text(line.as_bytes()), Vec::new()).or_else(|problem| {
+        let (known_parts, omitted) = replace_unknown_values(line, OBJECT_FALLBACKS).ok_or(problem)?;
+        decode_json(kind, key, JsonObject::Parsed(&known_parts), omitted)
+    })
+}
+
+/// Decodes and checks an object. Returns it with `omitted`, to which a probe that this version does not know is added.
+fn decode_json(
+    kind: ObjectKind,
+    key: &ObjectKey,
+    json: JsonObject<'_>,
+    mut omitted: Vec<Reason>,
+) -> Result<(Object, Vec<Reason>), Reason> {
+    let line: SnapshotLine = json.decode()?;
+    if let Some(probe) = line.unknown_probe() {
+        omitted.push(Fault::UNKNOWN_TO_THIS_VERSION.at("probe", probe));
+    }
+    let object = line.into_object();
     let object = object.filter(|object| object.kind() == kind && object.key() == *key).ok_or_else(|| invalid("key"))?;
     match &object {
         Object::Service(service) => check_service(service),
@@ -121,7 +137,7 @@ fn decode(kind: ObjectKind, key: &ObjectKey, line: Option<&str>) -> Result<Objec
         // The module `acme` verifies the signatures, and ballots travel as the annotations of their Leases.
         Object::Export(_) | Object::AcmeUpdates(..) | Object::Ballot(_) => Ok(()),
     }?;
-    Ok(object)
+    Ok((object, omitted))
 }
 
 fn check_service(service: &Service) -> Checked {
@@ -164,9 +180,8 @@ fn check_bindings(bindings: &[ServiceBinding], ports: &[Port]) -> Checked {
 
 /// Reports whether an `appProtocol` of `port` could have resulted in `binding`.
 fn is_binding_of(binding: &ServiceBinding, port: &Port) -> bool {
-    let all_versions = Alpn::HTTP1.union(Alpn::H2).union(Alpn::H3);
     match binding.scheme.as_str() {
-        HTTPS_SCHEME => binding.port == port.number && !binding.alpn.is_empty() && all_versions.contains(binding.alpn),
+        HTTPS_SCHEME => binding.port == port.number && !binding.alpn.is_empty() && Alpn::ALL.contains(binding.alpn),
         scheme => ServiceBinding::from_app_protocol(scheme, port).as_ref() == Some(binding),
     }
 }

@@ -10,7 +10,7 @@
 //! `signpost.dev/clock` has the time by which the instance starts and ends them: `"2026-01-31T18:00:00Z"`.
 //! `signpost.dev/config` has a hash of the settings that must be equal in all instances: `2739010457`.
 //!
-//! Unknown keys are ignored, so that later versions can add some.
+//! Unknown keys are ignored, so that later versions can add some. `unknown_values` has the rules for unknown values.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,6 +24,7 @@ use signpost_core::model::latency::LatencyReport;
 use signpost_core::model::{Category, Label, Reason};
 
 use super::conversion::{Conversion, Unconverted};
+use super::unknown_values::{BALLOT_FALLBACKS, replace_unknown_values};
 use crate::source::raw::{RawMeta, RawObject};
 
 /// Annotation with the name of the cluster for which the instance means to vote. Only `signpost diagnose` reads it.
@@ -65,7 +66,7 @@ pub fn ballot_annotations(ballot: &Ballot, cluster: &Label) -> BTreeMap<String, 
 
 /// Converts the Lease of an instance. Its timestamps are ignored, because they come from another machine's clock.
 pub(super) fn ballot(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result<Object, Unconverted> {
-    let mut parts: Vec<BallotPart> = decode(&raw.metadata, "ballot")?;
+    let mut parts = decode_parts(&raw.metadata, &mut conversion.omitted)?;
     parts.sort_by(|first, second| first.key().cmp(&second.key()));
     // Other invalid annotations do not affect the votes.
     let omitted = &mut conversion.omitted;
@@ -85,6 +86,19 @@ pub(super) fn ballot(raw: &RawObject, conversion: &mut Conversion<'_>) -> Result
         clock,
         config,
     }))
+}
+
+/// Decodes the votes. Values that only a later version knows are reported in `omitted`, and count as no opinion.
+fn decode_parts(metadata: &RawMeta, omitted: &mut Vec<Reason>) -> Result<Vec<BallotPart>, Reason> {
+    decode(metadata, "ballot").or_else(|problem| {
+        let annotation = metadata.annotation("ballot").filter(|annotation| annotation.value.len() <= Ballot::MAX_SIZE);
+        let Some(annotation) = annotation else { return Err(problem) };
+        let Some((known_parts, reports)) = replace_unknown_values(&annotation.value, BALLOT_FALLBACKS) else {
+            return Err(problem);
+        };
+        omitted.extend(reports.into_iter().map(|report| report.within(&annotation.path())));
+        serde_json::from_value(known_parts).map_err(|_| problem)
+    })
 }
 
 /// Decodes the annotation `name`. An invalid one is reported in `omitted`, and counts as missing.
@@ -181,12 +195,24 @@ mod tests {
     }
 
     #[test]
+    fn unknown_votes_and_families_are_reported_and_count_as_no_opinion() {
+        let ballot = |parts: serde_json::Value| json!({"signpost.dev/ballot": parts.to_string()});
+        let part = |family, vote, exception| json!({"cluster": "b", "family": family, "shared": true, "vote": vote, "exceptions": {"192.0.2.1:80": exception}});
+        let later = json!([part("ipv4", "down", "maybe"), part("later", "down", "up"), part("name", "maybe", "up")]);
+        let known = json!([part("ipv4", "down", "abstain"), part("name", "abstain", "up")]);
+        let Converted::Object { object, omitted } = convert(ballot(later)) else { panic!("the ballot is rejected") };
+        assert_eq!(Ok(object), read(ballot(known)));
+        assert_eq!(omitted.len(), 3, "{omitted:?}");
+        assert!(omitted.iter().all(|report| report.to_string().contains("is unknown to this version")), "{omitted:?}");
+    }
+
+    #[test]
     fn invalid_ballots_are_rejected_with_a_reason() {
         let valid = r#"[{"cluster":"b","family":"name","shared":true,"vote":"up","later":1}]"#;
         assert!(read(json!({"signpost.dev/ballot": valid, "signpost.dev/latency": "{"})).is_ok());
         for (text, expected) in [
             (valid[..20].to_owned(), "EOF"),
-            (valid.replace("up", "maybe"), "unknown variant `maybe`"),
+            (valid.replace("true", "7"), "expected a boolean"),
             (valid.to_owned() + &" ".repeat(Ballot::MAX_SIZE), "limit of 32768 bytes"),
         ] {
             let problem = read(json!({"signpost.dev/ballot": text})).unwrap_err();

@@ -28,6 +28,7 @@ impl Alpn {
     pub const HTTP1: Alpn = Alpn(1);
     pub const H2: Alpn = Alpn(1 << 1);
     pub const H3: Alpn = Alpn(1 << 2);
+    pub const ALL: Alpn = Alpn::HTTP1.union(Alpn::H2).union(Alpn::H3);
 
     pub const fn union(self, other: Alpn) -> Alpn {
         Alpn(self.0 | other.0)
