@@ -9,10 +9,12 @@ BUILDER ?= $(firstword $(notdir $(shell command -v docker podman buildah)))
 IMAGE ?= signpost:0.1.0
 
 TESTBED := $(CURDIR)/target/testbed
+# Version with which this one must form a federation (docs/reference/peers.md).
+PREVIOUS_VERSION := 861bab97
 
 export CARGO
 
-.PHONY: help e2e release-check lint packages testbed testbed-newest budget bench bench-peers bench-xdp static image dist
+.PHONY: help e2e release-check mixed-versions lint packages testbed testbed-newest budget bench bench-peers bench-xdp static image dist
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -28,6 +30,11 @@ release-check: testbed-newest static ## run the long and rare tests: simulations
 	KUBEBUILDER_ASSETS=$(TESTBED)/newest tests/run.sh
 	KUBEBUILDER_ASSETS=$(TESTBED)/newest tests/run.sh installations
 	tests/run.sh istio_gateways istio_mesh
+	$(MAKE) mixed-versions
+
+mixed-versions: testbed ## test a federation of this version and the previous one, which is built from the Git history
+	tests/build-commit.sh $(PREVIOUS_VERSION) demo
+	SIGNPOST_OTHER_PROGRAM=$(CURDIR)/target/commits/$(PREVIOUS_VERSION)/target/demo/signpost tests/run.sh mixed_versions
 
 lint: ## check the format and run clippy; warnings are errors
 	$(CARGO) fmt --all --check

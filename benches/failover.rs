@@ -24,7 +24,7 @@ const PERIOD: Duration = Duration::from_secs(5);
 const HELP: &str = "\
   --quick          one round without the earlier commit
   --rounds N       number of measurements for each failure and build; default 7
-  --baseline FILE  build of commit 967405b; default: it is built into target/baseline";
+  --baseline FILE  build of commit 967405b; default: it is built into target/commits";
 
 type Clusters<'c> = VotingClusters<&'c Vec<Cluster>>;
 type Failure = fn(&mut Clusters<'_>);

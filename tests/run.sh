@@ -6,6 +6,7 @@
 #
 # PROFILE           Cargo profile of the program. The default is bench; with dev, a change builds much faster.
 # SIGNPOST_PROGRAM  static program to test instead, such as that of `make static`
+# SIGNPOST_OTHER_PROGRAM  program of another version, for the job mixed_versions
 #
 # Most tests wait for servers and timers, so several jobs run at the same time. Their logs stay in target/e2e/logs.
 set -uo pipefail
@@ -43,6 +44,7 @@ jobs_of_release_check() {
     # In Kubernetes 1.29, a list causes no bookmarks.
     job oldest_source normal clusters kube_source:: --skip a_list_triggers_bookmarks
     job installations isolated deployment --ignored
+    job mixed_versions normal clusters mixed_versions:: --ignored
     job istio_gateways istio gateways
     job istio_mesh istio mesh
 }
@@ -163,6 +165,7 @@ if [[ -z ${OWNER-} ]]; then build || exit; fi
 if ((EUID != 0)); then
     echo "The tests create network namespaces and load BPF programs, so they now run as root with sudo."
     exec sudo --set-home env PATH="$PATH" OWNER="$(id -u):$(id -g)" SIGNPOST_PROGRAM="${SIGNPOST_PROGRAM-}" \
+        ${SIGNPOST_OTHER_PROGRAM:+"SIGNPOST_OTHER_PROGRAM=$SIGNPOST_OTHER_PROGRAM"} \
         ${KUBEBUILDER_ASSETS:+"KUBEBUILDER_ASSETS=$KUBEBUILDER_ASSETS"} tests/run.sh "$@"
 fi
 run_jobs

@@ -22,6 +22,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
+          # The previous version is built from the history.
+          fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:

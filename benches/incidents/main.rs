@@ -29,7 +29,7 @@ use signpost_testkit::{bulk, check_equal, cluster, try_wait_for};
 const HELP: &str = "\
   --quick          1,000 names without the earlier commit
   --only PART      hosts, http, services or memory; memory needs `make testbed` and 20 GB
-  --baseline FILE  build of commit 967405b; default: it is built into target/baseline";
+  --baseline FILE  build of commit 967405b; default: it is built into target/commits";
 
 /// Option with which the benchmark starts itself in the network namespace.
 const INSIDE: &str = "--inside";

@@ -6,6 +6,7 @@ mod hosts;
 mod identity;
 mod kube_source;
 mod mcs_conformance;
+mod mixed_versions;
 mod night;
 mod peers;
 mod publish;

@@ -1,7 +1,6 @@
 //! Earlier build of Signpost, which benchmarks measure in the same run.
 
 use std::error::Error;
-use std::fs;
 use std::process::Command;
 
 use crate::repository;
@@ -9,18 +8,11 @@ use crate::repository;
 /// Commit with five health states, votes in ConfigMaps, and one table entry for each host name.
 const BASELINE: &str = "967405b";
 
-/// Builds the earlier commit with a Cargo profile into target/baseline, and returns the path of the program.
+/// Builds the earlier commit with a Cargo profile into target/commits, and returns the path of the program.
 pub fn build(profile: &str) -> Result<String, Box<dyn Error>> {
-    let directory = repository().join("target/baseline");
-    fs::create_dir_all(&directory)?;
-    let script = format!(
-        "git -C ../.. archive {BASELINE} | tar -x && {} build --locked --profile {profile} --bin signpost --target-dir target",
-        env!("CARGO")
-    );
-    if !Command::new("bash").args(["-o", "pipefail", "-c", &script]).current_dir(&directory).status()?.success() {
-        return Err(
-            format!("cannot build commit {BASELINE}: use a complete clone, or give a program with --baseline").into()
-        );
+    let mut script = Command::new(repository().join("tests/build-commit.sh"));
+    if !script.args([BASELINE, profile]).env("CARGO", env!("CARGO")).status()?.success() {
+        return Err(format!("cannot build commit {BASELINE}: give a program with --baseline").into());
     }
-    Ok(directory.join(format!("target/{profile}/signpost")).display().to_string())
+    Ok(repository().join(format!("target/commits/{BASELINE}/target/{profile}/signpost")).display().to_string())
 }
