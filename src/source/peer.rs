@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use signpost_core::control::RestoredCluster;
+use signpost_core::control::{RestoredCluster, UNRESPONSIVE_AFTER};
 use signpost_core::index::Update;
 use signpost_kube::{ErrorReason, shorten};
 use tokio::time::{Instant, sleep};
@@ -156,7 +156,8 @@ async fn read_last_copy(
             Update::Delete(..) => {}
         }
     }
-    let copy = RestoredCluster { written, objects, ..RestoredCluster::default() };
+    let was_unresponsive = age >= UNRESPONSIVE_AFTER;
+    let copy = RestoredCluster { written, was_unresponsive, objects, ..RestoredCluster::default() };
     // The queue is only closed while the process ends.
     let _ = feed.updates.send((feed.cluster.clone(), SourceData::LastCopy(copy))).await;
     feed.status.set_has_cluster_data(true);

@@ -49,7 +49,7 @@ pub use self::balancer_names::{
     BalancerNameTracker, FamilyResult, Lookup, LookupError, LookupResult, MAX_RESOLVED_ADDRESSES, MIN_LOOKUP_TTL,
     ResolvedAddresses, ResolvedHostnames,
 };
-pub use self::clusters::TrackedCluster;
+pub use self::clusters::{TrackedCluster, UNRESPONSIVE_AFTER};
 use self::clusters::{TrackedClusters, is_in_snapshots};
 pub use self::compilation::PendingWork;
 use self::compilation::{Compilation, SERVICES_PER_TURN};

@@ -16,7 +16,7 @@ use crate::table::Publisher;
 /// Time without a watch event or bookmark after which a cluster counts as unresponsive. API servers send a bookmark at
 /// least every 25 s, and a watch restarts after 35 s without one. The remaining 25 s leave time for the restarted watch to
 /// deliver one.
-pub(super) const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(60);
+pub const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(60);
 /// Time between two list requests that check whether a mass deletion is real. Until then, the objects are kept.
 const RELIST_INTERVAL: Duration = Duration::from_secs(30);
 
