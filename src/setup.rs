@@ -56,35 +56,35 @@ pub async fn plan_init(config: &Path, options: &InitOptions) -> Result<Plan, Err
     if !options.local && options.publish.is_none() && !paths.has_local_setup() {
         return production::plan_init(paths, options).await;
     }
-    if options.image.is_some() || options.locations.is_some() || options.helm.print {
+    if options.image.is_some() || options.locations.is_some() || !options.helm.is_empty() {
         return Err(UsageError::HelmOptionInLocalSetup.into());
     }
     local::plan_init(paths, options).await
 }
 
 /// Plans the changes that make the clusters of an existing setup match the file `config` and this program.
-pub async fn plan_apply(config: &Path, contexts: &ContextSelection, helm: HelmOptions) -> Result<Plan, Error> {
+pub async fn plan_apply(config: &Path, contexts: &ContextSelection, helm: &HelmOptions) -> Result<Plan, Error> {
     let paths = Paths::beside(config);
     if !paths.has_local_setup() {
         return production::plan_apply(paths, contexts, helm).await;
     }
-    if helm.print {
+    if !helm.is_empty() {
         return Err(UsageError::HelmOptionInLocalSetup.into());
     }
     local::plan_apply(paths, contexts).await
 }
 
 /// Plans the removal of the clusters in `contexts`. Without any, all clusters are removed.
-pub async fn plan_removal(config: &Path, contexts: &ContextSelection, helm: HelmOptions) -> Result<Plan, Error> {
+pub async fn plan_removal(config: &Path, contexts: &ContextSelection, helm: &HelmOptions) -> Result<Plan, Error> {
     let paths = Paths::beside(config);
     if paths.has_local_setup() {
-        if helm.print {
+        if !helm.is_empty() {
             return Err(UsageError::HelmOptionInLocalSetup.into());
         }
         local::plan_removal(paths, contexts).await
     } else if production::has_chart_section(config) {
         production::plan_removal(paths, contexts, helm).await
-    } else if helm.print {
+    } else if !helm.is_empty() {
         Err(UsageError::NoSetup { config: paths.config }.into())
     } else {
         local::plan_removal_of_leftovers(&paths, contexts).await

@@ -66,11 +66,11 @@ pub fn init(InitArgs { options, common }: &InitArgs) -> Result<String, String> {
 }
 
 pub fn apply(ChangeArgs { contexts, helm, common }: &ChangeArgs) -> Result<String, String> {
-    common.run(setup::plan_apply(&common.config_path(), contexts, *helm))
+    common.run(setup::plan_apply(&common.config_path(), contexts, helm))
 }
 
 pub fn remove(ChangeArgs { contexts, helm, common }: &ChangeArgs) -> Result<String, String> {
-    common.run(setup::plan_removal(&common.config_path(), contexts, *helm))
+    common.run(setup::plan_removal(&common.config_path(), contexts, helm))
 }
 
 impl PlanArgs {

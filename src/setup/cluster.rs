@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use signpost_core::model::Label;
-use signpost_kube::{ApiClient, ApiError, Timing};
+use signpost_kube::{ApiClient, ApiError, Collection, Timing};
 
 use super::accounts::NAMESPACE;
 use super::error::{ClusterProblem, Error};
@@ -52,6 +52,18 @@ impl Cluster {
     /// Returns an object in Signpost's namespace, or `None` if it does not exist.
     pub(super) async fn get(&self, api_version: &str, kind: &str, name: &str) -> Result<Option<KubeObject>, Error> {
         KubeObject::named(api_version, kind, NAMESPACE, name).find_in(self).await
+    }
+
+    /// Returns the objects of a kind of the core group in Signpost's namespace that match a label `selector`.
+    pub(super) async fn list(&self, kind: &str, selector: &str) -> Result<Vec<KubeObject>, Error> {
+        let example = KubeObject::named("v1", kind, NAMESPACE, "");
+        let mut objects = Vec::new();
+        let listing = self.api.list(Collection { label: Some(selector), ..example.collection() }, None, |object| {
+            objects.push(KubeObject::new(serde_json::from_slice(object.bytes()).map_err(|error| error.to_string())?));
+            Ok(())
+        });
+        listing.await.map_err(|error| self.request_error(format!("list the {kind}s in {NAMESPACE}"), error))?;
+        Ok(objects)
     }
 
     /// Returns the name of the Helm release of Signpost's chart, if the cluster has one.

@@ -29,6 +29,13 @@ pub enum Error {
     Random(getrandom::Error),
     #[error("cannot run helm ({0}): install it, or use --print")]
     HelmNotStarted(io::Error),
+    #[error("cannot stop helm, although a pod cannot start: {0}")]
+    HelmNotStopped(io::Error),
+    #[error(
+        "{cause}\nthe upgrade of {cluster} has failed again; if the cause is in that cluster and not in the file, update \
+         the others with --skip {cluster}"
+    )]
+    FailedAgain { cause: Box<Error>, cluster: Label },
     #[error("cannot print the Helm command: {0}")]
     Output(io::Error),
     #[error(
@@ -95,6 +102,12 @@ pub enum UsageError {
     NotInstalled { name: Label, context: String },
     #[error("the setup has no cluster with the context {context}: correct --context")]
     UnknownContext { context: String },
+    #[error("--skip: `chart.clusters` has no cluster {name}")]
+    UnknownSkipped { name: Label },
+    #[error("--skip: {name} is a cluster that this command adds, removes or selects with --context")]
+    SkippedButNeeded { name: Label },
+    #[error("--skip: no cluster is left to update")]
+    AllSkipped,
     #[error("{option} differs from {config}: edit the file, and run `signpost apply`")]
     DiffersFromFile { option: &'static str, config: PathBuf },
     #[error("this directory is set up with --local, and uses no Helm: omit the option, or run `signpost remove` first")]
@@ -229,6 +242,8 @@ pub enum ClusterProblem {
          set what your cloud needs under `{key}` in {config}"
     )]
     NoAddress { service: &'static str, key: &'static str, config: PathBuf, kubectl: String },
+    #[error("{failure}\nsee `{kubectl} --namespace {NAMESPACE} describe pods`, and the logs of that pod")]
+    PodCannotStart { failure: String, kubectl: String },
     #[error("helm: {log}{}", helm_advice(.log, .helm, .kubectl))]
     HelmFailed { log: String, helm: String, kubectl: String },
 }

@@ -32,22 +32,25 @@ pub struct InitOptions {
     #[command(flatten)]
     pub(super) helm: HelmOptions,
     /// Install no pods. Prepare a server on this machine, which reads each cluster with a token that does not expire.
-    #[arg(long, conflicts_with_all = ["image", "locations", "print"])]
+    #[arg(long, conflicts_with_all = ["image", "locations", "print", "skip"])]
     pub(super) local: bool,
     /// Public address of such a server, for the NS records. Repeat it for each server.
     #[arg(long = "name-server", value_name = "ADDRESS", requires = "local")]
     pub(super) name_servers: Vec<IpAddr>,
     /// Publish the names at a DNS provider instead of delegating the zones. CONTEXT is the cluster in which ExternalDNS runs.
     /// Implies --local.
-    #[arg(long, value_name = "CONTEXT", conflicts_with_all = ["image", "locations", "print", "name_servers", "dnssec"])]
+    #[arg(long, value_name = "CONTEXT", conflicts_with_all = ["image", "locations", "print", "skip", "name_servers", "dnssec"])]
     pub(super) publish: Option<String>,
 }
 
-#[derive(Debug, Clone, Copy, clap::Args)]
+#[derive(Debug, clap::Args)]
 pub struct HelmOptions {
     /// Print the Helm commands instead of running them.
     #[arg(long)]
     pub(super) print: bool,
+    /// Leave this cluster as it is, for example if its upgrade keeps failing. Can be repeated.
+    #[arg(long, value_name = "CLUSTER", value_parser = Label::parse)]
+    pub(super) skip: Vec<Label>,
 }
 
 #[derive(Debug, Default, clap::Args)]
@@ -89,6 +92,12 @@ pub(super) fn check_complete(zones: &ZoneSelection, contexts: &ContextSelection)
         return Err(UsageError::ZoneTwice { zone: zone.clone() });
     }
     contexts.check_distinct()
+}
+
+impl HelmOptions {
+    pub(super) fn is_empty(&self) -> bool {
+        !self.print && self.skip.is_empty()
+    }
 }
 
 impl ZoneSelection {

@@ -4,6 +4,8 @@
 //! in the clusters of `chart.clusters`. Such a cluster is new until it also has an entry in `clusters`, which needs the
 //! addresses of its load balancers. From then on, its key for peers proves that a context leads to it.
 
+mod corefile;
+mod differences;
 mod file;
 mod first_file;
 mod forwarding;
@@ -12,11 +14,15 @@ mod load_balancers;
 mod monitoring;
 mod new_peers;
 mod release;
+mod revisions;
+mod rollout;
 mod secret;
 mod shared_keys;
 mod site;
 
 use std::path::Path;
+
+use signpost_core::model::Label;
 
 use self::file::ProductionFile;
 pub(super) use self::forwarding::Forwarding;
@@ -49,6 +55,8 @@ struct Planner {
     helm: Helm,
     /// Contexts of all clusters in `chart.clusters`, including the skipped ones.
     contexts: Vec<ContextChoice>,
+    /// Clusters that `--skip` names. Unlike those in `plan.skipped`, they do not make the command fail.
+    left_out: Vec<Label>,
     plan: Plan,
 }
 
@@ -67,24 +75,29 @@ pub(super) fn parent_records(config: &Path) -> Result<String, Error> {
 pub(super) async fn plan_init(paths: Paths, options: &InitOptions) -> Result<Plan, Error> {
     let is_first_run = !paths.config.exists();
     let file = if is_first_run {
-        first_file::create(&paths.config, options)?
+        first_file::create(&paths.config, options, "")?
     } else {
         let file = ProductionFile::read(&paths.config)?;
         first_file::check_agrees(&file, options)?;
         file
     };
-    let mut planner = Planner::new(paths, file, options.helm)?;
+    let mut planner = Planner::new(paths, file, &options.helm)?;
     let named = planner.select(&options.contexts)?;
     // With --context, this run may complete an interrupted one whose clusters are no longer new.
     if named.is_empty() && planner.contexts.iter().all(|choice| planner.file.has_peer(&choice.name)) {
         return Err(UsageError::NothingToAdd { config: planner.paths.config }.into());
     }
 
-    let sites = planner.read_sites(planner.contexts.clone(), &named).await?;
+    let contexts = planner.without_left_out(planner.contexts.clone(), &named)?;
+    let sites = planner.read_sites(contexts, &named).await?;
     let mut peers = Vec::new();
     if sites.iter().any(|site| site.is_new) {
         let surveys = survey_all(&sites).await?;
         if is_first_run {
+            // Other DNS servers, and other blocks of CoreDNS, may shuffle the addresses.
+            if planner.forwards_in_all(&sites)? {
+                planner.file = first_file::create(&planner.paths.config, options, first_file::ORDERED_MODE)?;
+            }
             let hosts: UsedHosts = surveys.iter().flat_map(|survey| survey.hosts.iter().cloned()).collect();
             first_file::add_host_zones(&mut planner.file, options, &hosts, &mut planner.plan.notes)?;
         }
@@ -110,7 +123,7 @@ pub(super) async fn plan_init(paths: Paths, options: &InitOptions) -> Result<Pla
 }
 
 /// Plans the update of the installed clusters with the file and with this program's chart.
-pub(super) async fn plan_apply(paths: Paths, contexts: &ContextSelection, helm: HelmOptions) -> Result<Plan, Error> {
+pub(super) async fn plan_apply(paths: Paths, contexts: &ContextSelection, helm: &HelmOptions) -> Result<Plan, Error> {
     let file = ProductionFile::read(&paths.config)?;
     let mut planner = Planner::new(paths, file, helm)?;
     let named = planner.select(contexts)?;
@@ -124,7 +137,7 @@ pub(super) async fn plan_apply(paths: Paths, contexts: &ContextSelection, helm: 
 ///
 /// Resolvers keep asking a cluster until the TTL of its NS record has ended, so a removal takes two runs. The first one ends
 /// the forwarding and deletes the NS record. The user later uninstalls the release, and the second run deletes the rest.
-pub(super) async fn plan_removal(paths: Paths, contexts: &ContextSelection, helm: HelmOptions) -> Result<Plan, Error> {
+pub(super) async fn plan_removal(paths: Paths, contexts: &ContextSelection, helm: &HelmOptions) -> Result<Plan, Error> {
     let file = ProductionFile::read(&paths.config)?;
     let mut planner = Planner::new(paths, file, helm)?;
     let leaving = planner.read_leaving_sites(contexts).await?;
@@ -159,10 +172,13 @@ pub(super) async fn plan_removal(paths: Paths, contexts: &ContextSelection, helm
 
 /// Reading of the clusters.
 impl Planner {
-    fn new(paths: Paths, file: ProductionFile, options: HelmOptions) -> Result<Planner, Error> {
+    fn new(paths: Paths, file: ProductionFile, options: &HelmOptions) -> Result<Planner, Error> {
         let helm = Helm::new(paths.state.join("chart"), options)?;
         let contexts = file.contexts(&paths.read_contexts()?)?;
-        Ok(Planner { paths, file, helm, contexts, plan: Plan::default() })
+        if let Some(name) = options.skip.iter().find(|name| contexts.iter().all(|choice| choice.name != **name)) {
+            return Err(UsageError::UnknownSkipped { name: name.clone() }.into());
+        }
+        Ok(Planner { paths, file, helm, contexts, left_out: options.skip.clone(), plan: Plan::default() })
     }
 
     /// Updates the contexts from `--context` and `--kubeconfig`, and adds unknown ones. Returns those that `--context` names.
@@ -177,9 +193,31 @@ impl Planner {
         Ok(if selection.named.is_empty() { Vec::new() } else { chosen })
     }
 
-    /// Reads the clusters of `contexts`. One that fails is skipped, unless it is `required`.
-    ///
-    /// Healthy clusters come first. A bad change then fails in a cluster whose failure stops the plan.
+    /// Returns `contexts` without those that `--skip` names, none of which may be `required`.
+    fn without_left_out(
+        &mut self,
+        mut contexts: Vec<ContextChoice>,
+        required: &[ContextChoice],
+    ) -> Result<Vec<ContextChoice>, UsageError> {
+        self.check_not_left_out(required)?;
+        contexts.retain(|choice| !self.left_out.contains(&choice.name));
+        if contexts.is_empty() && !self.left_out.is_empty() {
+            return Err(UsageError::AllSkipped);
+        }
+        for name in &self.left_out {
+            self.plan.notes.push(format!("{name} is not updated (--skip). Run `signpost apply` for it later."));
+        }
+        Ok(contexts)
+    }
+
+    fn check_not_left_out(&self, required: &[ContextChoice]) -> Result<(), UsageError> {
+        match required.iter().find(|choice| self.left_out.contains(&choice.name)) {
+            Some(choice) => Err(UsageError::SkippedButNeeded { name: choice.name.clone() }),
+            None => Ok(()),
+        }
+    }
+
+    /// Reads the clusters of `contexts`, and sorts them for the upgrades. One that fails is skipped, unless it is `required`.
     async fn read_sites(
         &mut self,
         contexts: Vec<ContextChoice>,
@@ -196,7 +234,7 @@ impl Planner {
                 Err(cause) => self.skip_unless_required(&choice, required, cause)?,
             }
         }
-        sites.sort_by_key(|site| !site.is_healthy);
+        sites.sort_by_key(Site::turn);
         Ok(sites)
     }
 
@@ -208,7 +246,7 @@ impl Planner {
         required: &[ContextChoice],
     ) -> Result<Vec<Site>, Error> {
         let mut installed = Vec::new();
-        for choice in contexts {
+        for choice in self.without_left_out(contexts, required)? {
             if self.file.has_peer(&choice.name) {
                 installed.push(choice);
             } else {
@@ -234,8 +272,10 @@ impl Planner {
 
     /// Reads the clusters that `selection` removes. All of them must be reachable.
     async fn read_leaving_sites(&mut self, selection: &ContextSelection) -> Result<Vec<Site>, Error> {
+        let leaving = selection.choose(&self.contexts)?;
+        self.check_not_left_out(&leaving)?;
         let mut sites = Vec::new();
-        for choice in selection.choose(&self.contexts)? {
+        for choice in leaving {
             let name = choice.name.clone();
             let Some(known) = self.contexts.iter_mut().find(|known| known.name == name) else {
                 self.plan.notes.push(format!("`chart.clusters` has no cluster {name}."));
@@ -246,6 +286,16 @@ impl Planner {
             sites.push(Site::read(cluster, &self.file).await?);
         }
         Ok(sites)
+    }
+
+    /// Reports whether the plan can write the block for CoreDNS in all `sites`.
+    fn forwards_in_all(&self, sites: &[Site]) -> Result<bool, Error> {
+        for site in sites {
+            if Forwarding::new(site, &self.file, self.file.forwarded_zones(site.name())?).is_left_to_user() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Lists the new clusters in `chart.clusters`. Returns their keys and settings for `clusters`, where they are listed once
@@ -277,7 +327,8 @@ impl Planner {
     fn begin(&mut self, staying: &[Site], leaving: &[Site]) -> Result<Vec<ZoneKey>, Error> {
         let sites: Vec<&Site> = staying.iter().chain(leaving).collect();
         check_distinct(&sites)?;
-        let keys = shared_keys::find(&self.file, &sites, &self.plan.skipped)?;
+        let has_skipped = !self.plan.skipped.is_empty() || !self.left_out.is_empty();
+        let keys = shared_keys::find(&self.file, &sites, has_skipped)?;
         let missing_keys: Vec<ZoneKey> = keys.iter().filter(|key| !key.path().exists()).cloned().collect();
         // A file without its keys or without any cluster is not valid yet. A later step checks it in any case.
         if missing_keys.is_empty()
@@ -330,7 +381,7 @@ impl Planner {
         let config = self.paths.config.clone();
         // The pods of a leaving cluster must also stop naming that cluster in NS records.
         for site in staying.iter().chain(leaving.iter().filter(|site| site.is_healthy)) {
-            let upgrade = ReleaseUpgrade::new(site, keys, self.helm.upgrade(&self.file, &site.cluster));
+            let upgrade = ReleaseUpgrade::new(site, &self.file, keys, self.helm.upgrade(&self.file, &site.cluster));
             self.plan.add_in(&site.cluster, ClusterStep::CheckConfigForPods(config.clone()));
             self.plan.add_in(&site.cluster, ClusterStep::UpgradeRelease(upgrade));
         }
@@ -342,7 +393,7 @@ impl Planner {
                 // Until the user has started the pods, forwarded queries would get no answer.
                 self.plan.conclusion = Some(Conclusion::StartPods);
             } else {
-                self.plan.add_in(&site.cluster, ClusterStep::Forward(Forwarding::new(site, zones)));
+                self.plan.add_in(&site.cluster, ClusterStep::Forward(Forwarding::new(site, &self.file, zones)));
             }
             self.plan.add_in(&site.cluster, ClusterStep::CompareAddresses(config.clone()));
         }
@@ -352,7 +403,7 @@ impl Planner {
     /// Adds the steps after which neither pods nor resolvers send new queries to a cluster's Signpost.
     async fn withdraw(&mut self, site: &Site) -> Result<(), Error> {
         let name = site.name();
-        self.plan.add_in(&site.cluster, ClusterStep::Forward(Forwarding::new(site, Vec::new())));
+        self.plan.add_in(&site.cluster, ClusterStep::Forward(Forwarding::new(site, &self.file, Vec::new())));
 
         let public_addresses = read_addresses(&site.cluster, PUBLIC_SERVICE).await?;
         if let Some(server) = self.file.find_name_server(name, &public_addresses) {

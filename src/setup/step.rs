@@ -117,7 +117,7 @@ impl ClusterStep {
             }
             ClusterStep::Prepare(preparation) => Vec::from_iter(preparation.describe()),
             ClusterStep::UpgradeRelease(upgrade) => upgrade.describe(),
-            ClusterStep::Forward(forwarding) => Vec::from_iter(forwarding.describe()),
+            ClusterStep::Forward(forwarding) => forwarding.describe(),
             ClusterStep::ConfirmIdentity
             | ClusterStep::ConfirmNamespaceUnused { .. }
             | ClusterStep::ConfirmNoRelease

@@ -239,6 +239,17 @@ fn the_printed_commands_install_the_chart_for_a_private_cluster() {
     user.assert_error("init --print --image signpost:2", "--image differs from signpost.yaml");
     user.assert_error("init --print", "run `signpost apply`");
     user.assert_error("apply --print --context tokyo", "add it with `signpost init --context tokyo=tokyo`");
+    user.assert_error("apply --print --skip tokyo", "has no cluster tokyo");
+    user.assert_error("apply --print --skip kind-berlin", "no cluster is left");
+    user.assert_error("remove --print --skip kind-berlin", "kind-berlin is a cluster that this command");
+
+    // Without CoreDNS, the addresses may reach the pods in any order.
+    let text = fs::read_to_string(user.path("signpost.yaml")).expect("a readable file");
+    assert!(!text.contains("internalMode"), "{text}");
+    fs::write(user.path("signpost.yaml"), text.replace("\"1.10\"", "\"1.11\"")).expect("a writable file");
+    let plan = user.run("apply --print --yes").expect("a valid file");
+    let differences: Vec<&str> = plan.lines().filter_map(|line| line.strip_prefix("    ")).collect();
+    assert_eq!(differences, [r#"~ chart.image.tag: "1.10" -> "1.11""#], "{plan}");
 }
 
 /// k3s calls every context `default`, and its users keep one kubeconfig for each cluster.

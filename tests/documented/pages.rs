@@ -185,6 +185,7 @@ const CLUSTER_DNS: &[Step] = &[
 /// These examples need other servers, such as a signed parent zone.
 const CLIENTS: &[Step] = &[
     Step::example("my-federation.my-domain.com:53 {", |_, _| {
+        is_used_by_resolvers_test("docs/clients.md", "CoreDNS with a fallback", "")?;
         is_used_by_resolvers_test("docs/clients.md", "CoreDNS with several instances", "")
     }),
     Step::example("server:", |_, _| {

@@ -1,6 +1,7 @@
 //! Configuration file that all clusters share. It is also the values of the chart.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
@@ -107,12 +108,9 @@ impl ProductionFile {
         Ok(contexts)
     }
 
-    /// Returns the chart's setting at a JSON pointer for one cluster, or null. The cluster's entry in `chart.clusters` takes
-    /// precedence over the section `chart`.
+    /// Returns the chart's setting at a JSON pointer for one cluster, or null.
     pub fn chart_value(&self, cluster: &Label, pointer: &str) -> &Value {
-        let of_cluster =
-            self.entry(YamlList::CHART_CLUSTERS, cluster.as_str()).and_then(|entry| entry.pointer(pointer));
-        of_cluster.or(self.content["chart"].pointer(pointer)).unwrap_or(&Value::Null)
+        chart_value(&self.content, cluster, pointer)
     }
 
     /// Reports whether `clusters` has an entry for a cluster.
@@ -231,6 +229,17 @@ impl ProductionFile {
         Ok(forwarded.into_iter().collect())
     }
 
+    /// Returns the zones that the Internet resolves through `nameServers`, without their final dots.
+    pub fn public_zones(&self) -> Vec<String> {
+        if YamlList::NAME_SERVERS.entries(&self.content).is_empty() {
+            return Vec::new();
+        }
+        let delegated = self.delegated_zones();
+        let mut zones = self.zones();
+        zones.retain(|zone| delegated.iter().any(|outer| zone.is_at_or_below(outer)));
+        zones.iter().map(domain).collect()
+    }
+
     /// Returns the path on this machine for a relative path in the file. An absolute path leads to a volume of the pods.
     fn local_path(&self, value: &Value) -> Option<PathBuf> {
         let path = value.as_str()?;
@@ -269,6 +278,22 @@ impl ProductionFile {
         named
     }
 
+    /// Returns the values that Helm gets for the release in `cluster`.
+    pub fn helm_values(&self, cluster: &Label) -> Value {
+        let mut values = self.content.clone();
+        values["cluster"] = cluster.as_str().into();
+        let mut files = values["chart"]["files"].as_object().cloned().unwrap_or_default();
+        for (key, path) in self.named_files() {
+            // The check of the configuration reports a file that cannot be read.
+            let content = fs::read(path).unwrap_or_default();
+            files.insert(key, String::from_utf8_lossy(&content).into());
+        }
+        if !files.is_empty() {
+            values["chart"]["files"] = files.into();
+        }
+        values
+    }
+
     /// Returns the NS, address and DS records that the parent zones need.
     pub fn parent_records(&self) -> Result<String, Error> {
         let zones = self.delegated_zones();
@@ -300,11 +325,18 @@ impl ProductionFile {
     }
 }
 
+/// Returns the chart's setting at a JSON pointer in the configuration `values`, or null. The entry of `cluster` in
+/// `chart.clusters` takes precedence over the section `chart`.
+pub fn chart_value<'a>(values: &'a Value, cluster: &Label, pointer: &str) -> &'a Value {
+    let entry = YamlList::CHART_CLUSTERS.entries(values).iter().find(|entry| entry["name"] == cluster.as_str());
+    entry.and_then(|entry| entry.pointer(pointer)).or(values["chart"].pointer(pointer)).unwrap_or(&Value::Null)
+}
+
 fn parse(path: &Path, text: &str) -> Result<Value, FileError> {
     serde_saphyr::from_str(text).map_err(|error| FileError::Syntax { path: path.to_owned(), cause: Box::new(error) })
 }
 
-fn parse_name(value: &Value) -> Option<Name> {
+pub fn parse_name(value: &Value) -> Option<Name> {
     Name::parse(&value.as_str()?.to_ascii_lowercase()).ok()
 }
 
@@ -324,13 +356,24 @@ fn with_peer_port(address: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::setup::production::first_file::{DEFAULT_LOCATIONS, Image, first_text};
+    use crate::setup::production::first_file::{DEFAULT_LOCATIONS, Image, ORDERED_MODE, first_text};
+
+    #[test]
+    fn only_zones_below_a_delegation_to_the_name_servers_are_public() {
+        let zones = "zones: [{name: fed.example}, {name: hosts.fed.example}, {name: own.example, file: own.zone}, \
+                     {name: clusterset.local, schema: mcs}]\n";
+        let private = ProductionFile::new(Path::new("a"), format!("{zones}nameServers:\n")).unwrap();
+        assert!(private.public_zones().is_empty());
+        let public =
+            ProductionFile::new(Path::new("a"), format!("{zones}nameServers: [{{name: ns.example}}]\n")).unwrap();
+        assert_eq!(public.public_zones(), ["fed.example", "hosts.fed.example"]);
+    }
 
     #[test]
     fn load_balancers_with_names_or_ipv6_give_a_valid_file() {
         let directory = tempfile::tempdir().unwrap();
-        let first =
-            first_text(&[Name::parse("fed.example.com").unwrap()], "", &Image::parse("a:1.10"), DEFAULT_LOCATIONS);
+        let zones = [Name::parse("fed.example.com").unwrap()];
+        let first = first_text(&zones, ORDERED_MODE, &Image::parse("a:1.10"), DEFAULT_LOCATIONS);
         let mut file = ProductionFile::new(&directory.path().join("signpost.yaml"), first.clone()).unwrap();
         let clusters = [("no", "1a.elb.example.net"), ("1", "2001:db8::1")]
             .map(|(name, address)| (Label::parse(name).unwrap(), address.to_owned()));

@@ -16,6 +16,13 @@ use crate::setup::yaml_list::YamlList;
 
 pub const DEFAULT_LOCATIONS: &str = "https://download.db-ip.com/free/dbip-city-lite-{month}.mmdb.gz";
 
+/// Setting for a zone whose answers reach the pods in their order. A pod then fails over without waiting for the TTL.
+pub const ORDERED_MODE: &str = concat!(
+    "  # Pods get their own cluster first, and then the others. Clients that use all addresses at the same time need\n",
+    "  # `nearest`, such as Envoy's STRICT_DNS and gRPC's round_robin (docs/clients.md).\n",
+    "  internalMode: ordered\n",
+);
+
 /// Maximum number of existing host names of a domain that are reserved for their namespaces.
 const MAX_RESERVED_NAMES: usize = 200;
 
@@ -46,8 +53,9 @@ impl<'a> Image<'a> {
     }
 }
 
-/// Returns a file without clusters and without zones for host names. It is not written yet.
-pub fn create(path: &Path, options: &InitOptions) -> Result<ProductionFile, Error> {
+/// Returns a file without clusters and without zones for host names. It is not written yet. `mode_lines` is
+/// [`ORDERED_MODE`] or nothing.
+pub fn create(path: &Path, options: &InitOptions, mode_lines: &str) -> Result<ProductionFile, Error> {
     check_complete(&options.zones, &options.contexts)?;
     if options.zones.services.is_empty() {
         return Err(UsageError::NoServiceZone.into());
@@ -57,7 +65,8 @@ pub fn create(path: &Path, options: &InitOptions) -> Result<ProductionFile, Erro
         return Err(UsageError::LatestImage.into());
     }
     let locations = options.locations.as_deref().unwrap_or(DEFAULT_LOCATIONS);
-    let text = first_text(&options.zones.services, &dnssec_line(options), &image, locations);
+    let zone_lines = dnssec_line(options) + mode_lines;
+    let text = first_text(&options.zones.services, &zone_lines, &image, locations);
     Ok(ProductionFile::new(path, text)?)
 }
 
@@ -139,9 +148,9 @@ fn dnssec_line(options: &InitOptions) -> String {
     if options.dnssec { format!("  dnssec: {{keys: {CREDENTIALS}/keys}}\n") } else { String::new() }
 }
 
-/// Returns the text of a file that has the zones for Services, and no clusters.
-pub fn first_text(zones: &[Name], dnssec_line: &str, image: &Image<'_>, locations: &str) -> String {
-    let entries: String = zones.iter().map(|zone| format!("- name: {}\n{dnssec_line}", scalar(domain(zone)))).collect();
+/// Returns the text of a file that has the zones for Services, each with `zone_lines`, and no clusters.
+pub fn first_text(zones: &[Name], zone_lines: &str, image: &Image<'_>, locations: &str) -> String {
+    let entries: String = zones.iter().map(|zone| format!("- name: {}\n{zone_lines}", scalar(domain(zone)))).collect();
     let entries = indent(&entries, 2);
     let repository = scalar(image.repository);
     let tag = scalar(image.tag);

@@ -5,7 +5,11 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::process::Child;
+
 use super::file::ProductionFile;
+use super::rollout::Rollout;
 use crate::config::shell_word;
 use crate::setup::accounts::NAMESPACE;
 use crate::setup::cluster::Cluster;
@@ -62,7 +66,7 @@ pub struct HelmCommand {
 
 impl Helm {
     /// Checks that Helm is installed, if it is needed.
-    pub fn new(chart: PathBuf, options: HelmOptions) -> Result<Helm, Error> {
+    pub fn new(chart: PathBuf, options: &HelmOptions) -> Result<Helm, Error> {
         if !options.print {
             Command::new("helm").arg("version").output().map_err(Error::HelmNotStarted)?;
         }
@@ -98,24 +102,46 @@ impl Helm {
 }
 
 impl HelmCommand {
-    pub fn run_or_print(&self, cluster: &Cluster) -> Result<(), Error> {
+    /// Runs Helm, and reports what it waits for. Stops Helm if a new pod cannot start.
+    pub async fn run_or_print(&self, cluster: &Cluster) -> Result<(), Error> {
         if self.only_prints {
             return writeln!(io::stdout(), "\n{}", self.line).map_err(Error::Output);
         }
         eprintln!("{}: {}", cluster.name(), self.activity);
+        let rollout = Rollout::begin(cluster).await?;
+        let mut helm = self.spawn()?;
+        let kubectl = cluster.choice.kubectl();
+        let status = tokio::select! {
+            biased;
+            status = helm.wait() => status.map_err(Error::HelmNotStarted)?,
+            failure = rollout.watch(cluster) => {
+                cancel(&mut helm).await.map_err(Error::HelmNotStopped)?;
+                return Err(cluster.error(ClusterProblem::PodCannotStart { failure, kubectl }));
+            }
+        };
+        if status.success() {
+            return Ok(());
+        }
+        let log = fs::read_to_string(&self.log).unwrap_or_default().trim().to_owned();
+        Err(cluster.error(ClusterProblem::HelmFailed { log, helm: cluster.choice.helm(), kubectl }))
+    }
+
+    fn spawn(&self) -> Result<Child, Error> {
         // The messages go to a file. After Ctrl-C, a closed pipe would kill Helm before it has unlocked the release.
         let log = fs::File::create(&self.log).map_err(|cause| FileError::Write { path: self.log.clone(), cause })?;
         let words = shlex::split(&self.line).expect("all words of the line are quoted");
-        let status = Command::new(&words[0]).args(&words[1..]).stdout(Stdio::null()).stderr(log).status();
-        if status.map_err(Error::HelmNotStarted)?.success() {
-            return Ok(());
-        }
-        Err(cluster.error(ClusterProblem::HelmFailed {
-            log: fs::read_to_string(&self.log).unwrap_or_default().trim().to_owned(),
-            helm: cluster.choice.helm(),
-            kubectl: cluster.choice.kubectl(),
-        }))
+        let mut command = tokio::process::Command::new(&words[0]);
+        command.args(&words[1..]).stdout(Stdio::null()).stderr(log).spawn().map_err(Error::HelmNotStarted)
     }
+}
+
+/// Asks Helm to stop, and waits for its end. After SIGTERM, Helm marks the revision as failed. After SIGKILL, the revision
+/// would stay `pending-upgrade`, and block all further upgrades.
+async fn cancel(helm: &mut Child) -> io::Result<()> {
+    if let Some(id) = helm.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+        kill_process(id, Signal::TERM)?;
+    }
+    helm.wait().await.map(drop)
 }
 
 /// Replaces the chart in `directory`, which another version of the program may have written.

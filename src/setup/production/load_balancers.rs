@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::file::ProductionFile;
+use super::rollout::ordinary_delay;
 use crate::setup::cluster::{Cluster, retry};
 use crate::setup::error::{ClusterProblem, Error};
 use crate::setup::text::items;
@@ -39,7 +40,12 @@ impl LoadBalancers {
     }
 
     pub async fn wait_for(cluster: &Cluster, file: &ProductionFile) -> Result<LoadBalancers, Error> {
-        retry(ADDRESS_TIMEOUT, async || LoadBalancers::read(cluster, file).await).await
+        let delay = ordinary_delay();
+        if let Ok(addresses) = retry(delay, async || LoadBalancers::read(cluster, file).await).await {
+            return Ok(addresses);
+        }
+        eprintln!("{}: waiting for the addresses of the load balancers", cluster.name());
+        retry(ADDRESS_TIMEOUT.saturating_sub(delay), async || LoadBalancers::read(cluster, file).await).await
     }
 }
 

@@ -101,7 +101,7 @@ impl Preparation {
             object.create_in(cluster).await?;
         }
         if let Some(command) = &self.load_balancers {
-            command.run_or_print(cluster)?;
+            command.run_or_print(cluster).await?;
         }
         Ok(())
     }

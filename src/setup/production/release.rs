@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::file::ProductionFile;
 use super::helm::HelmCommand;
 use super::secret::Secret;
-use super::site::Site;
+use super::site::{Site, Turn};
 use crate::setup::cluster::Cluster;
 use crate::setup::error::Error;
 use crate::setup::plan::Progress;
@@ -15,8 +16,9 @@ use crate::setup::zone_keys::ZoneKey;
 
 pub struct ReleaseUpgrade {
     is_new: bool,
-    /// True if the cluster's pods were failing before this run. A failed upgrade then says nothing about the file.
-    was_broken: bool,
+    turn: Turn,
+    /// Lines that say how the file differs from the installed configuration.
+    differences: Vec<String>,
     /// Zones and clusters that the pods will stop serving.
     dropped: Vec<(YamlList, String)>,
     keys: Vec<ZoneKey>,
@@ -25,10 +27,11 @@ pub struct ReleaseUpgrade {
 }
 
 impl ReleaseUpgrade {
-    pub(super) fn new(site: &Site, keys: &[ZoneKey], command: HelmCommand) -> ReleaseUpgrade {
+    pub(super) fn new(site: &Site, file: &ProductionFile, keys: &[ZoneKey], command: HelmCommand) -> ReleaseUpgrade {
         ReleaseUpgrade {
             is_new: site.is_new,
-            was_broken: !site.is_new && !site.is_healthy,
+            turn: site.turn(),
+            differences: site.differences_to(file),
             dropped: site.dropped.clone(),
             keys: keys.to_vec(),
             keys_secret: site.keys_secret.clone(),
@@ -39,22 +42,26 @@ impl ReleaseUpgrade {
     pub fn describe(&self) -> Vec<String> {
         let verb = if self.is_new { "install" } else { "update" };
         let keys = if self.keys.is_empty() { "" } else { " and its DNSSEC keys" };
-        let mut lines = vec![format!("{verb} the Helm release{keys}")];
+        let order = if self.turn == Turn::Retry { " first, because its last upgrade has failed" } else { "" };
+        let mut lines = vec![format!("{verb} the Helm release{keys}{order}")];
+        lines.extend(self.differences.iter().map(|line| format!("  {line}")));
         for (list, name) in &self.dropped {
             lines.push(format!("STOP SERVING {name}, which the file lacks in `{}`", list.key()));
         }
         lines
     }
 
-    /// Upgrades the release. A failure stops the plan, so that a bad change cannot reach the next cluster. Only a cluster
-    /// that was already broken is skipped instead.
+    /// Upgrades the release. A failure stops the plan, so that a bad change cannot reach the next cluster.
     pub async fn carry_out(&self, cluster: &Cluster, progress: &mut Progress) -> Result<(), Error> {
-        match self.store_keys_and_run_helm(cluster).await {
-            Err(error) if self.was_broken => {
-                progress.skip(cluster, error);
+        let Err(cause) = self.store_keys_and_run_helm(cluster).await else { return Ok(()) };
+        match self.turn {
+            Turn::Retry => Err(Error::FailedAgain { cause: Box::new(cause), cluster: cluster.name().clone() }),
+            // The pods were failing before this run, so the failure says nothing about the file.
+            Turn::Unhealthy if !self.is_new => {
+                progress.skip(cluster, cause);
                 Ok(())
             }
-            result => result,
+            Turn::Healthy | Turn::Unhealthy => Err(cause),
         }
     }
 
@@ -64,7 +71,7 @@ impl ReleaseUpgrade {
             files.insert(key.file_name(), key.content()?);
         }
         self.keys_secret.store(cluster, &files).await?;
-        self.command.run_or_print(cluster)
+        self.command.run_or_print(cluster).await
     }
 }
 

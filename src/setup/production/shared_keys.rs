@@ -5,7 +5,7 @@ use signpost_core::model::Label;
 
 use super::file::ProductionFile;
 use super::site::Site;
-use crate::setup::error::{FileError, SkippedCluster};
+use crate::setup::error::FileError;
 use crate::setup::files::read;
 use crate::setup::zone_keys::ZoneKey;
 
@@ -16,8 +16,8 @@ struct StoredKey<'a> {
 }
 
 /// Returns the key of each signed zone: the file on this machine, or else the newest one in the clusters, or else a new one.
-/// Fails if giving that key to all `sites` could break validation.
-pub fn find(file: &ProductionFile, sites: &[&Site], skipped: &[SkippedCluster]) -> Result<Vec<ZoneKey>, FileError> {
+/// Fails if giving that key to all `sites` could break validation. `has_skipped` is true if `sites` lacks a cluster.
+pub fn find(file: &ProductionFile, sites: &[&Site], has_skipped: bool) -> Result<Vec<ZoneKey>, FileError> {
     let mut keys = file.zone_keys();
     for key in &mut keys {
         let path = key.path();
@@ -30,7 +30,7 @@ pub fn find(file: &ProductionFile, sites: &[&Site], skipped: &[SkippedCluster]) 
                     return Err(FileError::ConflictingZoneKey { path, cluster: conflict.cluster.clone() });
                 }
             }
-            None if !skipped.is_empty() => return Err(FileError::MissingZoneKey { path }),
+            None if has_skipped => return Err(FileError::MissingZoneKey { path }),
             None => {}
         }
     }

@@ -1,18 +1,22 @@
 //! State of one cluster at the time of planning.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use serde_json::{Value, json};
 use signpost_core::model::Label;
 
-use super::file::ProductionFile;
+use super::differences;
+use super::file::{ProductionFile, chart_value, parse_name};
 use super::forwarding::ClusterDns;
 use super::release::read_deployed_config;
+use super::revisions::Revisions;
 use super::secret::Secret;
 use crate::config::peer_key;
 use crate::setup::cluster::Cluster;
 use crate::setup::error::{ClusterProblem, Error};
 use crate::setup::object::KubeObject;
+use crate::setup::text::{domain, items};
 use crate::setup::yaml_list::YamlList;
 
 /// Name of the file in the Secret with the key for peers.
@@ -33,6 +37,30 @@ pub struct Site {
     /// Zones and clusters that the release serves and the file lacks. The file may be older than a colleague's last change.
     pub dropped: Vec<(YamlList, String)>,
     pub dns: ClusterDns,
+    revisions: Revisions,
+}
+
+/// Place of a cluster in the order of the upgrades.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Turn {
+    /// The last upgrade has failed. The same change must not reach a further cluster unless it succeeds here.
+    Retry,
+    /// A bad change fails in such a cluster, and that failure stops the plan.
+    Healthy,
+    /// The cluster has no pods yet, or they fail for another reason. It must not keep a change from the other clusters.
+    Unhealthy,
+}
+
+impl Turn {
+    fn new(has_last_upgrade_failed: bool, is_healthy: bool) -> Turn {
+        if has_last_upgrade_failed {
+            Turn::Retry
+        } else if is_healthy {
+            Turn::Healthy
+        } else {
+            Turn::Unhealthy
+        }
+    }
 }
 
 impl Site {
@@ -50,6 +78,7 @@ impl Site {
             keys_secret: Secret::read(&cluster, keys_secret_name).await?,
             dropped: dropped_entries(&read_deployed_config(&cluster).await?, file),
             dns: ClusterDns::read(&cluster).await?,
+            revisions: Revisions::read(&cluster).await?,
             cluster: Rc::new(cluster),
         };
 
@@ -66,6 +95,31 @@ impl Site {
 
     pub fn name(&self) -> &Label {
         self.cluster.name()
+    }
+
+    pub fn turn(&self) -> Turn {
+        Turn::new(self.revisions.has_last_upgrade_failed(), self.is_healthy)
+    }
+
+    /// Returns the lines for the plan that say how `file` differs from the installed configuration.
+    pub fn differences_to(&self, file: &ProductionFile) -> Vec<String> {
+        match self.revisions.installed_values() {
+            // Such a release has no pods, and therefore no configuration yet.
+            Some(installed) if installed["chart"]["servicesOnly"] == true => Vec::new(),
+            Some(installed) => differences::describe(installed, &file.helm_values(self.name())),
+            None if self.release.is_some() => vec!["(the differences are unknown: Helm has no record)".to_owned()],
+            None => Vec::new(),
+        }
+    }
+
+    /// Returns the zones in `forwardedZones`, of `file` or of the installed release, without their final dots.
+    pub fn managed_zones(&self, file: &ProductionFile) -> Vec<String> {
+        let mut zones = BTreeSet::new();
+        for values in self.revisions.all_values().chain([file.content()]) {
+            let listed = items(chart_value(values, self.name(), "/forwardedZones"));
+            zones.extend(listed.iter().filter_map(parse_name).map(|zone| domain(&zone)));
+        }
+        zones.into_iter().collect()
     }
 
     /// Returns the public half of the key for peers, if the cluster has a valid one.
@@ -128,4 +182,17 @@ fn dropped_entries(deployed: &Value, file: &ProductionFile) -> Vec<(YamlList, St
         }
     }
     dropped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_upgrade_comes_first_and_another_failure_last() {
+        // A wrong image leaves a pod that is not ready, so the cluster of a failed upgrade is rarely healthy.
+        let mut clusters = [("dead", false, false), ("a", false, true), ("failed", true, false), ("b", false, true)];
+        clusters.sort_by_key(|(_, has_failed, is_healthy)| Turn::new(*has_failed, *is_healthy));
+        assert_eq!(clusters.map(|(name, ..)| name), ["failed", "a", "b", "dead"]);
+    }
 }

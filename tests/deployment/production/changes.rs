@@ -1,5 +1,9 @@
 //! The operator runs the README's trial, installs Signpost, changes the file, adds a third cluster and removes it again.
 
+use std::time::Instant;
+
+use serde_json::json;
+use signpost_testkit::nodes::Node;
 use signpost_testkit::signpost::program;
 use signpost_testkit::{check_equal, wait_for};
 
@@ -15,6 +19,7 @@ fn the_file_changes_and_a_cluster_joins_and_leaves_without_new_pods() {
     world.delegate(&world.install());
     monitoring::check(berlin, &world.internet.sandbox);
     assert_eq!(world.run("git init -q . && git add . && git ls-files"), "signpost.yaml\n");
+    world.run("grep -x '    internalMode: ordered' signpost.yaml");
 
     let list_pods = ["-n", "signpost", "get", "pods", "-o", "name"];
     let pods = berlin.kubectl(&list_pods);
@@ -25,6 +30,7 @@ fn the_file_changes_and_a_cluster_joins_and_leaves_without_new_pods() {
     world.check_answers(3);
     assert_eq!(berlin.kubectl(&list_pods), pods, "no pod was replaced");
 
+    upgrade_to_a_wrong_image(&world);
     lose_a_balancer_while_tokyo_is_off(&world);
     remove_tokyo(&world, &original_corefile);
     update_the_survivor(&world);
@@ -62,6 +68,27 @@ fn change_the_file(world: &World) {
     world.assert_prints(outdated, "has neither the keys in berlin");
 }
 
+/// Checks that a wrong image reaches only one cluster, however often the operator tries.
+fn upgrade_to_a_wrong_image(world: &World) {
+    let start = Instant::now();
+    let edit = "cp signpost.yaml ~/good.yaml; sed -i '/^  image:/s/0.1.0/0.0.0/' signpost.yaml";
+    let first = world.run(&format!("{edit}; ! signpost apply --skip berlin"));
+    assert!(first.contains("oregon: the pod signpost-") && first.contains("cannot pull its image"), "{first}");
+    assert!(start.elapsed() < DEADLINE, "the command has waited for Helm's timeout");
+    world.assert_prints("helm --kube-context oregon --namespace signpost status signpost", "STATUS: failed");
+
+    // With this policy, the new pod fails at once.
+    let second = world.run("sed -i 's/^  image: {/&pullPolicy: Never, /' signpost.yaml; ! signpost apply");
+    assert!(second.contains("ErrImageNeverPull") && second.contains("--skip oregon"), "{second}");
+    for output in [first, second] {
+        assert!(!output.contains("berlin: applying") && !output.contains("tokyo: applying"), "{output}");
+    }
+
+    // The failed pod still exists when this run starts.
+    let repair = "cp ~/good.yaml signpost.yaml; signpost apply --skip berlin --skip tokyo";
+    world.assert_prints(repair, r#"~ chart.image.tag: "0.0.0" -> "0.1.0""#);
+}
+
 /// Checks that berlin yields to oregon, although oregon's vote alone cannot remove berlin's dead load balancer.
 fn lose_a_balancer_while_tokyo_is_off(world: &World) {
     let [berlin, oregon, tokyo] = &world.nodes[..] else { panic!("the world has three clusters") };
@@ -85,16 +112,24 @@ fn remove_tokyo(world: &World, original_corefile: &str) {
     // The program gets no confirmation here.
     let outdated = format!("git show :signpost.yaml >old.yaml; ! '{}' apply --config old.yaml", program());
     world.assert_prints(&outdated, "STOP SERVING tokyo");
+    let tokyo = &world.nodes[2];
+    drop_comments_like_cluster_api(tokyo);
     world.assert_prints(first, uninstall);
     for node in &world.nodes {
         let dig = world.name_server(node);
         wait_for("two name servers", DEADLINE, || check_equal(dig.query("fed.example.com", "NS")?.answer.len(), 2));
     }
-    let tokyo = &world.nodes[2];
     tokyo.kubectl(&["-n", "signpost", "get", "secret/signpost-peer"]);
     assert_eq!(corefile(tokyo), original_corefile);
     world.run(&format!("{uninstall}; {second}; {second}; ! grep tokyo signpost.yaml"));
     assert_eq!(tokyo.kubectl(&["-n", "signpost", "get", "secrets", "-o", "name"]), "");
+}
+
+fn drop_comments_like_cluster_api(node: &Node) {
+    let text: String = corefile(node).split_inclusive('\n').filter(|line| !line.starts_with('#')).collect();
+    assert!(text.contains("fed.example.com:53 {") && !text.contains("signpost init"), "{text}");
+    let patch = json!({"data": {"Corefile": text}});
+    node.kubectl(&["-n", "kube-system", "patch", "configmap/coredns", "-p", &patch.to_string()]);
 }
 
 /// Checks that a dead API server does not keep a change from the other cluster.

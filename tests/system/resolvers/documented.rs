@@ -176,6 +176,35 @@ fn coredns_with_several_instances_as_in_the_documentation() {
     site.signpost.stop();
 }
 
+#[test]
+fn coredns_with_a_fallback_as_in_the_documentation() {
+    let site = ClusterNode::start();
+    // The listener for the Internet stands for the node's resolvers. Without a cache, each query shows the current upstream.
+    let corefile = documented_block("docs/clients.md", "CoreDNS with a fallback", "")
+        .replace("/etc/resolv.conf", &site.signpost.ports.external.to_string())
+        .replace("cache 30", "bind 127.0.0.1");
+    let resolver = DnsServer::start_in(&site.hub, &DnsServerConfig::Corefile { text: &corefile }, "127.0.0.1");
+    let dig = Dig::in_namespace(&site.hub, resolver.address);
+    let name = service_name("my-service");
+    let internal = sorted_addresses(&internal_addresses());
+    let iptables = system_program("iptables");
+    let filter = format!("{} --append INPUT --destination {DOCUMENTED_ADDRESS} --protocol udp", iptables.display());
+
+    site.hub.run(&format!("{filter} --match statistic --mode nth --every 1000 --packet 0 --jump DROP"));
+    assert_eq!(dig.address_set(&name, "A").as_ref(), Ok(&internal), "one lost packet causes no fallback");
+
+    // kube-proxy has such a rule for a Service without pods.
+    site.hub.run(&format!("{filter} --jump REJECT"));
+    for _ in 0..5 {
+        assert_eq!(dig.address_set(&name, "A"), Ok(sorted_addresses(&INGRESS)));
+    }
+
+    site.hub.run(&format!("{} --flush", iptables.display()));
+    wait_for("the internal answer", ANSWERS, || check_equal(dig.address_set(&name, "A")?, internal.clone()));
+    drop(resolver);
+    site.signpost.stop();
+}
+
 /// Address of the server for the parent zone my-domain.com, on the node.
 const PARENT: &str = "127.0.9.2";
 
