@@ -436,7 +436,9 @@ impl Control {
     fn apply_directive(&mut self, cluster: ClusterId, update: Update) {
         let wall_clock = self.clock();
         let changes = self.overrides.directives.apply(cluster, update, self.now, wall_clock);
-        self.update_health(HealthMonitor::hurry_ballot);
+        if changes.has_other_directives {
+            self.update_health(HealthMonitor::hurry_ballot);
+        }
         if changes.exceeded_limit {
             self.warn_of_limit(cluster, LimitExceeded::Objects(ObjectKind::Directive));
         }
@@ -450,7 +452,7 @@ impl Control {
 
     /// Applies changed operator directives, such as drains, to the table, and schedules rebuilds of affected services.
     fn apply_directive_changes(&mut self, changes: DirectiveChanges) {
-        let DirectiveChanges { changed_subjects, shifted_clusters, has_forced_cluster, exceeded_limit: _ } = changes;
+        let DirectiveChanges { changed_subjects, shifted_clusters, has_forced_cluster, .. } = changes;
         for cluster in shifted_clusters {
             self.overrides.publish_cluster(&mut self.publisher, cluster);
         }

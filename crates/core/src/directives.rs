@@ -124,6 +124,8 @@ pub struct DirectiveChanges {
     pub shifted_clusters: Vec<ClusterId>,
     /// True if `force-up` has begun or ended for a whole cluster, which changes the table entries of all its names.
     pub has_forced_cluster: bool,
+    /// True if an update has added, changed or removed a directive, even one without an effect.
+    pub has_other_directives: bool,
     /// True if directives were ignored, because the updated cluster has more than `MAX_DIRECTIVES_PER_CLUSTER`.
     pub exceeded_limit: bool,
 }
@@ -229,6 +231,7 @@ impl DirectiveTracker {
     /// Applies an update of a cluster's directives. `clock` is the current time of day.
     pub fn apply(&mut self, cluster: ClusterId, update: Update, now: Moment, clock: Timestamp) -> DirectiveChanges {
         let scheduled = self.scheduled.entry(cluster).or_default();
+        let old_count = scheduled.len();
         let objects = match update {
             Update::Apply(object) => vec![object],
             Update::Delete(_, key) => {
@@ -242,6 +245,7 @@ impl DirectiveTracker {
             }
         };
 
+        let mut has_other_directives = scheduled.len() < old_count;
         let mut exceeded_limit = false;
         for object in objects {
             let key = object.key();
@@ -255,9 +259,12 @@ impl DirectiveTracker {
             let is_unchanged = scheduled.get(&key).is_some_and(|known| known.directive == directive);
             if !is_unchanged {
                 scheduled.insert(key, ScheduledDirective::new(directive, now, clock));
+                has_other_directives = true;
             }
         }
-        DirectiveChanges { exceeded_limit, ..self.recompute(now) }
+        // The computation reads the directives of all clusters.
+        let changes = if has_other_directives { self.recompute(now) } else { DirectiveChanges::default() };
+        DirectiveChanges { has_other_directives, exceeded_limit, ..changes }
     }
 
     /// Applies the changes that are due at `now`.

@@ -175,3 +175,21 @@ fn directives_above_the_limit_are_ignored() {
     assert!(renumbered.service_effect(C1, &key()).forced_up);
     assert_eq!(renumbered.service_effect(C0, &key()), DirectiveEffect::default());
 }
+
+#[test]
+fn an_update_that_changes_no_directive_computes_nothing() {
+    let mut tracker = DirectiveTracker::new(TTL);
+    let object = named("directive", directive(DirectiveAction::ForceUp, None, Some(10)));
+    assert!(tracker.apply(C0, Update::Apply(object.clone()), at(0), clock(0)).has_other_directives);
+    let unknown = ObjectKey { namespace: "signpost".into(), name: "unknown".into() };
+    for update in [
+        Update::Apply(object.clone()),
+        Update::Reset { kind: ObjectKind::Directive, objects: vec![object.clone()], keep: Vec::new() },
+        Update::Delete(ObjectKind::Directive, unknown),
+    ] {
+        // A computation would notice that the directive has ended.
+        assert_eq!(tracker.apply(C0, update, at(20), clock(20)), DirectiveChanges::default());
+    }
+    let changes = tracker.apply(C0, Update::Delete(ObjectKind::Directive, object.key()), at(20), clock(20));
+    assert!(changes.has_other_directives && changes.has_forced_cluster);
+}
