@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Address;
 use crate::model::{
-    Condition, Gateway, GatewayKey, GatewayListener, HostName, Label, ListenerProtocol, Namespace, NamespaceSelector,
-    Reason, Route, RouteParent,
+    Condition, Gateway, GatewayKey, GatewayKind, GatewayListener, HostName, Label, ListenerProtocol, Namespace,
+    NamespaceSelector, Reason, Route, RouteParent,
 };
 
 /// Gateways and ListenerSets of a cluster, and the Namespaces among which they select.
@@ -50,12 +50,18 @@ impl Gateways {
 
     /// Returns the ListenerSets that name the Gateway `key` as their parent, whether it admits them or not.
     pub fn listener_sets_of<'a>(&'a self, key: &'a GatewayKey) -> impl Iterator<Item = &'a Gateway> {
-        self.by_key.values().filter(move |object| object.parent.as_ref() == Some(key))
+        let candidates = (key.kind == GatewayKind::Gateway).then(|| self.listener_sets());
+        candidates.into_iter().flatten().filter(move |object| object.parent.as_ref() == Some(key))
     }
 
-    /// Returns the ListenerSets in a namespace. Unlike Gateways, they have a parent.
+    /// Returns the ListenerSets in a namespace.
     pub fn listener_sets_in<'a>(&'a self, namespace: &'a Label) -> impl Iterator<Item = &'a Gateway> {
-        self.by_key.values().filter(move |object| object.parent.is_some() && object.key.namespace == *namespace)
+        self.listener_sets().filter(move |object| object.key.namespace == *namespace)
+    }
+
+    /// Returns the ListenerSets without reading the Gateways, whose keys sort before theirs.
+    fn listener_sets(&self) -> impl Iterator<Item = &Gateway> {
+        self.by_key.values().rev().take_while(|object| object.key.kind == GatewayKind::ListenerSet)
     }
 
     /// Returns a reason if a listener with a more specific host name (a rival) takes the requests for `host` from
