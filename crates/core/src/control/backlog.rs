@@ -48,6 +48,8 @@ impl Backlog {
                 rest.first() != Some(key)
             });
         }
+        // A repeated change leaves few of its services.
+        services.shrink_to_fit();
         self.lists.push_back(PendingList { services, taken: 0, synced });
     }
 
