@@ -398,6 +398,9 @@ limits:
   objectsPerCluster: 200000
   # Endpoints of one service in one cluster. 1 to 1000000. Default: 20000. Further endpoints are ignored.
   endpointsPerService: 20000
+  # Estimated memory for the objects of one cluster that is read from a peer. 1Mi to 64Gi. Default: 128Mi, which holds
+  # about 35000 Services or 30000 routes. Further objects are ignored. With lists and probes, a peer can use twice as much.
+  memoryPerPeer: 128Mi
   # New DNSSEC signatures per second; cached ones do not count. 10 to 10000000. Default: null, which means 4000 times
   # udpWorkers. Names that exist have priority. Above the limit, UDP clients are told to use TCP.
   signaturesPerSecond: null

@@ -1,7 +1,9 @@
 //! Task that drives the state machine [`Control`]: it passes on events with the real time, and performs the actions.
 
+mod peers;
 mod status;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,6 +26,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use self::peers::PeerQueue;
 use self::status::PublishedCluster;
 pub use self::status::{ClusterData, DriverStatus};
 use super::resolver::{BalancerNameResolver, hostname_resolver};
@@ -54,6 +57,8 @@ pub struct Driver {
     started: Instant,
     /// State shared with the task that reads each configured cluster, indexed by [`ClusterId`].
     handles: Vec<ClusterHandle>,
+    /// Waiting updates and used memory of the clusters that are read from peers.
+    peers: BTreeMap<Label, PeerQueue>,
     health_tasks: HealthTasks,
     copy_writer: CopyWriter,
     resolver: BalancerNameResolver,
@@ -100,6 +105,7 @@ impl Driver {
             control: Control::new(publisher, environment),
             started,
             handles: config.clusters_with_ids().map(|(id, _)| ClusterHandle::new(id, started)).collect(),
+            peers: BTreeMap::new(),
             health_tasks: HealthTasks::default(),
             resolver: hostname_resolver(&config),
             lookups: FuturesUnordered::new(),
@@ -139,6 +145,7 @@ impl Driver {
         self.compile().await;
         loop {
             let deadline = self.control.next_deadline().map(|at| self.started + at.0);
+            let has_peer_updates = self.has_peer_updates();
             let mut batch = None;
             tokio::select! {
                 biased;
@@ -168,10 +175,12 @@ impl Driver {
                     tokio::task::yield_now().await;
                     self.handle(Event::Timeout);
                 }
+                () = tokio::task::yield_now(), if has_peer_updates => {}
                 () = next_turn(self.control.pending_work()) => {}
             }
             self.publish_copy(&mut updates);
             self.compile().await;
+            self.take_peer_turns().await;
             // A long list is compiled in several turns, so its updates are only measured if nothing is left.
             if let Some((count, received_at)) = batch
                 && self.control.pending_work().is_none()
@@ -186,7 +195,8 @@ impl Driver {
             self.apply_updates(message, &mut updates);
             self.compile().await;
         }
-        while self.control.pending_work().is_some() {
+        while self.has_peer_updates() || self.control.pending_work().is_some() {
+            self.take_peer_turns().await;
             self.handle(Event::Compile);
             tokio::task::yield_now().await;
         }
@@ -248,7 +258,8 @@ impl Driver {
         }
     }
 
-    /// Applies `first` and further updates from the queue, up to [`UPDATES_PER_BATCH`]. Returns their number.
+    /// Applies `first` and further updates from the queue, up to [`UPDATES_PER_BATCH`]. Returns their number. The updates of
+    /// a peer only move to its own queue.
     fn apply_updates(&mut self, first: SourceMessage, queue: &mut mpsc::Receiver<SourceMessage>) -> u64 {
         let queued = std::iter::from_fn(|| queue.try_recv().ok());
         let mut count = 0;
@@ -263,14 +274,22 @@ impl Driver {
     }
 
     fn apply_update(&mut self, cluster: ClusterId, update: Update) {
-        if update.kind() == ObjectKind::Directive {
-            self.handle(Event::WallClock(Timestamp::now()));
+        if let Some(peer) = self.peer_queue(cluster) {
+            return peer.updates.push_back((cluster, update));
         }
+        self.report_clock_for(&update);
         let config = self.control.config();
         if config.shared_cluster() == Some(cluster) {
             self.copy_writer.record(&config.cluster(cluster).name, &update, config.limits.objects_per_cluster as usize);
         }
         self.handle(Event::ClusterUpdate(cluster, update));
+    }
+
+    /// Passes the time of day to the state machine if `update` needs it.
+    fn report_clock_for(&mut self, update: &Update) {
+        if update.kind() == ObjectKind::Directive {
+            self.handle(Event::WallClock(Timestamp::now()));
+        }
     }
 
     /// Restores a cluster from the last copy of its peer, and saves it, because that copy ends with the peer's process.
@@ -279,8 +298,7 @@ impl Driver {
         if self.control.index().is_synced(cluster) {
             return;
         }
-        self.handle(Event::WallClock(Timestamp::now()));
-        self.handle(Event::Restored(cluster, copy));
+        self.restore_objects(cluster, copy);
         self.perform(Action::SaveSnapshot(cluster));
     }
 
@@ -310,6 +328,7 @@ impl Driver {
         for (id, _) in self.control.config().clusters_with_ids() {
             self.hand_over_objects(id);
         }
+        self.reconcile_peers();
         self.publish_clusters();
         self.control.publisher().geo_map_publisher()
     }
@@ -363,9 +382,20 @@ impl Driver {
             health,
             waits,
         };
+        self.restore_objects(cluster, restored);
+        self.hand_over_objects(cluster);
+    }
+
+    /// Passes old objects of a cluster to the state machine, without those that exceed the budget of a peer.
+    fn restore_objects(&mut self, cluster: ClusterId, mut restored: RestoredCluster) {
+        let config = self.control.config().clone();
+        let status = self.source(cluster).clone();
+        if let Some(peer) = self.peer_queue(cluster) {
+            peer.ledger.admit_all(&mut restored.objects, &config, cluster, &status);
+        }
         self.handle(Event::WallClock(Timestamp::now()));
         self.handle(Event::Restored(cluster, restored));
-        self.hand_over_objects(cluster);
+        self.reconcile_peers();
     }
 
     /// Tells the next source of a cluster which kinds have objects, so that a refused list does not delete them.

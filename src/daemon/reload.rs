@@ -162,7 +162,7 @@ impl Daemon {
     fn keeps_source(&self, config: &Config, name: &Label) -> bool {
         let Some((_, old)) = self.config.find_cluster(name) else { return false };
         let Some((_, new)) = config.find_cluster(name) else { return false };
-        source_limits(&config.limits) == source_limits(&self.config.limits)
+        source_limits(&config.limits, &new.source) == source_limits(&self.config.limits, &old.source)
             && is_same_source(old, new)
             && has_same_kubeconfig(&self.config, config, &new.source)
     }
@@ -367,10 +367,10 @@ fn socket_limits(limits: &Limits) -> (u16, u32, Duration) {
     (limits.udp_workers, limits.udp_receive_buffer, limits.tcp_idle)
 }
 
-/// Returns the limits on objects per cluster and endpoints per service. If they change, the tasks that read clusters
-/// restart, so that they list the objects that the old limits excluded.
-fn source_limits(limits: &Limits) -> (u32, u32) {
-    (limits.objects_per_cluster, limits.endpoints_per_service)
+/// Returns the limits on the objects that `source` reads. If they change, the task that reads the cluster restarts, so that
+/// it lists the objects that the old limits excluded.
+fn source_limits(limits: &Limits, source: &ClusterSource) -> (u32, u32, Option<usize>) {
+    (limits.objects_per_cluster, limits.endpoints_per_service, source.peer().map(|_| limits.memory_per_peer))
 }
 
 /// Reports whether the kubeconfig of a source has the same content in both configurations.

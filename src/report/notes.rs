@@ -10,6 +10,7 @@ use signpost_core::settings::{ClusterConfig, Config, Schema, ZoneConfig};
 use signpost_core::table::{is_exported_to, missing_export};
 
 use super::Inspector;
+use crate::source::peer::budget::over_budget_reason;
 
 /// Maximum number of host names without a zone that the status lists for one cluster.
 const MAX_LISTED_HOSTS: usize = 5;
@@ -115,6 +116,8 @@ pub fn sentence(state: &Inspector<'_>, key: &FederatedKey, note: &Note) -> Strin
 pub(super) fn cluster_problems(state: &Inspector<'_>, id: ClusterId, missing: Vec<Reason>) -> Vec<String> {
     let conditions = state.source(id).conditions();
     let mut problems = super::strings(conditions.read_failures());
+    let config = state.control.config();
+    problems.extend(super::strings(over_budget_reason(state.source(id), config.cluster(id), &config.limits)));
     let mut invalid = conditions.invalid();
     if let Some((kind, key, reason)) = invalid.next() {
         problems.push(and_more(format!("{} {key} {reason}", kind.name()), invalid.count()));

@@ -2,6 +2,7 @@
 //! other end.
 
 mod addresses;
+pub mod budget;
 mod client;
 mod decoder;
 pub mod format;
@@ -103,6 +104,7 @@ async fn read_stream(client: &PeerClient, feed: &Feed, decoder: &mut StreamDecod
         read_last_copy(stream, age, feed, decoder).await?;
         return Err(LinkError::new(ErrorReason::Server, "it cannot read its API server, and has sent its last copy"));
     }
+    let opened = Instant::now();
     loop {
         // A stream starts with lists of all objects. A request for new lists waits until these are complete.
         let had_all_objects = decoder.is_listed();
@@ -110,21 +112,23 @@ async fn read_stream(client: &PeerClient, feed: &Feed, decoder: &mut StreamDecod
             block = stream.next_block() => block?,
             () = feed.relist.notified(), if had_all_objects => return Ok(()),
         };
-        let mut updates = Vec::new();
-        let result = decoder.decode(&block, &mut updates);
-        for update in updates {
-            // The queue is only closed while the process ends.
-            let _ = feed.updates.send((feed.cluster.clone(), update.into())).await;
+        for piece in budget::pieces(&block) {
+            let mut updates = Vec::new();
+            let result = decoder.decode(piece, &mut updates);
+            deliver(updates, feed).await;
+            // The updates before an invalid line still count.
+            result?;
         }
         if decoder.is_listed() {
             feed.status.set_has_cluster_data(true);
         }
-        // The updates before an invalid line still count.
-        result?;
         if decoder.is_listed() && !had_all_objects {
             // The link works, so its error is cleared.
             feed.status.conditions().set_error(LINK_CONDITION, None);
             info!(cluster = %feed.config.name, address = %client.link.address, "reading the peer");
+        }
+        if decoder.is_listed() && budget::needs_new_lists(&feed.status, opened.elapsed()) {
+            return Ok(());
         }
         // While blocks are buffered, the loop may never suspend. This yields to the other clusters on the thread.
         tokio::task::coop::consume_budget().await;
@@ -142,10 +146,15 @@ async fn read_last_copy(
     let written = Timestamp::now().checked_sub(age).map_err(LinkError::invalid)?;
     let mut updates = Vec::new();
     while !decoder.is_listed() {
-        // The lists become updates at their end. A copy has no updates before that, so none may pile up.
-        updates.clear();
-        decoder.decode(&stream.next_block().await?, &mut updates)?;
-        tokio::task::coop::consume_budget().await;
+        let block = stream.next_block().await?;
+        for piece in budget::pieces(&block) {
+            // The lists become updates at their end. A copy has no updates before or after that, so none may pile up.
+            if !decoder.is_listed() {
+                updates.clear();
+                decoder.decode(piece, &mut updates)?;
+                tokio::task::yield_now().await;
+            }
+        }
     }
 
     let mut objects = Vec::new();
@@ -162,4 +171,16 @@ async fn read_last_copy(
     let _ = feed.updates.send((feed.cluster.clone(), SourceData::LastCopy(copy))).await;
     feed.status.set_has_cluster_data(true);
     Ok(())
+}
+
+/// Sends `updates` to the driver, and waits until it has applied them. A peer thus cannot fill the queue of all clusters.
+async fn deliver(updates: Vec<Update>, feed: &Feed) {
+    let count = u32::try_from(updates.len()).expect("the size of a block limits its updates");
+    for update in updates {
+        // The queue is only closed while the process ends.
+        let _ = feed.updates.send((feed.cluster.clone(), update.into())).await;
+    }
+    feed.status.applied_updates.acquire_many(count).await.expect("nobody closes the semaphore").forget();
+    // The lines of an open list cause no updates, but the other clusters on the thread must not wait for them either.
+    tokio::task::yield_now().await;
 }

@@ -12,6 +12,7 @@ use signpost_core::settings::{ClusterConfig, ExportRule};
 pub use signpost_kube::ErrorReason;
 use signpost_kube::{ApiClient, ApiConnection, Expiry, ReflectorActivity};
 use strum::VariantArray;
+use tokio::sync::Semaphore;
 
 use super::conditions::Conditions;
 use crate::files::snapshot::SyncPoint;
@@ -35,6 +36,8 @@ pub struct SourceStatus {
     has_cluster_data: AtomicBool,
     /// Required kinds whose last request has failed.
     unreadable: [AtomicBool; ObjectKind::ALL.len()],
+    /// Kinds of which a list or an object was ignored because of `limits.memoryPerPeer`, until a whole list fits.
+    over_budget: [AtomicBool; ObjectKind::ALL.len()],
     conditions: Mutex<Conditions>,
     /// Cluster UID and resourceVersions. They outlast a source, so that the next one accepts no other cluster and no older data.
     sync_point: Mutex<SyncPoint>,
@@ -43,6 +46,8 @@ pub struct SourceStatus {
     progress: Mutex<[KindProgress; ObjectKind::ALL.len()]>,
     /// Number of Services that the cluster's peer reports as ready, because most of them became unready at once.
     pub held_by_peer: AtomicUsize,
+    /// Permit for each update of a peer that the driver has applied. The source waits for them before it reads on.
+    pub applied_updates: Semaphore,
 }
 
 /// Progress of reading one kind from an API server. It is only recorded for the cluster that is served to peers.
@@ -72,11 +77,13 @@ impl SourceStatus {
             inherited: Default::default(),
             has_cluster_data: AtomicBool::new(false),
             unreadable: Default::default(),
+            over_budget: Default::default(),
             conditions: Mutex::default(),
             sync_point: Mutex::default(),
             expiries: Mutex::default(),
             progress: Mutex::default(),
             held_by_peer: AtomicUsize::new(0),
+            applied_updates: Semaphore::new(0),
         }
     }
 
@@ -135,6 +142,7 @@ impl SourceStatus {
     pub fn start_source(&self) {
         *self.conditions() = Conditions::default();
         self.expiries().clear();
+        self.applied_updates.forget_permits(usize::MAX);
         *self.progress() = Default::default();
         for kind in ObjectKind::ALL {
             self.set_missing(kind, false);
@@ -169,6 +177,15 @@ impl SourceStatus {
     /// Reports whether a required kind cannot be read.
     pub fn is_unreadable(&self) -> bool {
         self.unreadable.iter().any(|kind| kind.load(Ordering::Relaxed))
+    }
+
+    /// Sets whether objects of a kind are ignored because of `limits.memoryPerPeer`. Returns the previous value.
+    pub fn set_over_budget(&self, kind: ObjectKind, is_over_budget: bool) -> bool {
+        self.over_budget[kind as usize].swap(is_over_budget, Ordering::Relaxed)
+    }
+
+    pub fn kinds_over_budget(&self) -> impl Iterator<Item = ObjectKind> {
+        ObjectKind::ALL.into_iter().filter(|kind| self.over_budget[*kind as usize].load(Ordering::Relaxed))
     }
 
     /// Returns the cluster's UID and latest resourceVersions, to be saved in the snapshot.

@@ -141,6 +141,32 @@ fn reconfigure(signpost: &Signpost, from: &str, to: &str) {
 }
 
 #[test]
+fn a_reload_changes_the_budget_of_a_peer() {
+    let pair = Pair::new();
+    for number in 0..600 {
+        put_service(&pair.api, &format!("n{number}"), 2, true);
+    }
+    let (_replica, reader) = pair.both(|_| {});
+    reconfigure(&reader, "limits: {", "limits: {memoryPerPeer: 1Mi, ");
+    expect_status(&reader, "limits.memoryPerPeer (1Mi) is reached, Services are missing");
+
+    // The objects from before the reload still fill the budget. A change that needs no further memory applies.
+    put_service(&pair.api, "late", 3, true);
+    wait_for("the dropped list and the ignored Service", DEADLINE, || {
+        let metrics = http_get(reader.ports.admin, "/metrics").map_err(|error| error.to_string())?;
+        let skipped = metric(&metrics, "signpost_objects_skipped_total{cluster=\"cluster-1\",reason=\"limit\"}");
+        check_equal(skipped >= Some(2.0), true)
+    });
+    put_service(&pair.api, "shop", 4, true);
+    expect_address(&reader, 4);
+    assert!(answer(&reader, "late").unwrap().starts_with("NXDOMAIN"));
+
+    reconfigure(&reader, "memoryPerPeer: 1Mi", "memoryPerPeer: 4Mi");
+    expect_answer(&reader, "late", "104.16.1.3;");
+    assert!(!reader.run_with_status(&["status"]).1.contains("memoryPerPeer"));
+}
+
+#[test]
 fn keys_can_be_rotated_and_a_removed_or_unknown_one_gets_nothing() {
     let pair = Pair::new();
     let (replica, reader) = pair.both(|_| {});

@@ -302,7 +302,7 @@ explainTo: [192.0.2.0/28, \"2001:db8::/64\"]
 admin: off
 identity: {version: '1', server: ns1}
 limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 1500ms, syncWait: 0s,
-  objectsPerCluster: 9, endpointsPerService: 8, signaturesPerSecond: 77}
+  objectsPerCluster: 9, endpointsPerService: 8, memoryPerPeer: 2Gi, signaturesPerSecond: 77}
 ",
     );
     let dir = directory.0.path();
@@ -438,6 +438,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
         sync_wait: Duration::ZERO,
         objects_per_cluster: 9,
         endpoints_per_service: 8,
+        memory_per_peer: 2 << 30,
         signatures_per_second: 77,
         ..Limits::default()
     };

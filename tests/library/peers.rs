@@ -1,5 +1,6 @@
 //! Streams between a sender and a reader, without sockets and with simulated time.
 
+mod budget;
 mod sender;
 
 use std::sync::{Arc, LazyLock};

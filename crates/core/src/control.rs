@@ -553,6 +553,11 @@ impl Control {
         self.compilation.pending_work()
     }
 
+    /// Returns the number of large changes whose services are not all compiled yet.
+    pub fn backlog_length(&self) -> usize {
+        self.compilation.backlog.len()
+    }
+
     /// Schedules a rebuild of the services' table entries. After that, the cluster `synced` is marked as synced.
     fn queue_services(&mut self, services: Vec<FederatedKey>, synced: Option<ClusterId>) {
         self.compilation.queue_services(services, synced, &mut self.publisher);
@@ -727,6 +732,24 @@ impl Control {
         &self.index
     }
 
+    /// Reports whether an object of a cluster occupies memory. It may do so after its deletion.
+    pub fn stores(&self, cluster: ClusterId, kind: ObjectKind, key: &ObjectKey) -> bool {
+        match kind.spec().store {
+            Store::Index(_) => self.index.contains(cluster, kind, key),
+            Store::Loads => self.overrides.load_reports.contains(cluster, key) || self.sheds_load(cluster, key),
+            Store::Directives => self.overrides.directives.contains(cluster, key),
+            Store::Votes => false,
+            // The owner of the state machine keeps these updates, and ignores their deletion.
+            Store::Acme => true,
+        }
+    }
+
+    /// Reports whether the Service `key` sheds load. That ends only gradually after the deletion of its report.
+    fn sheds_load(&self, cluster: ClusterId, key: &ObjectKey) -> bool {
+        let Some(service) = key.to_service_key() else { return false };
+        self.overrides.loads.service_shedding(cluster, &service.into()).fraction > 0
+    }
+
     pub fn cluster(&self, cluster: ClusterId) -> &TrackedCluster {
         self.clusters.get(cluster)
     }
@@ -801,6 +824,10 @@ impl Control {
         let omitted_hostnames = self.hostnames().omitted_count(self.cluster_name(cluster));
         if omitted_hostnames > 0 {
             reasons.push(Reason::TooManyLoadBalancerNames(omitted_hostnames));
+        }
+        let unprobed_names = self.health().map_or(0, |health| health.unprobed_names(self.cluster_name(cluster)));
+        if unprobed_names > 0 {
+            reasons.push(Reason::TooManyProbes(unprobed_names));
         }
         for held in self.index.held_deletions().into_iter().filter(|held| held.cluster == cluster) {
             reasons.push(Reason::HeldDeletions { count: held.count, kinds: held.kind.plural() });

@@ -369,6 +369,10 @@ impl DirectiveTracker {
         self.scheduled.get(&cluster).into_iter().flatten().map(|(key, scheduled)| (key, &scheduled.directive))
     }
 
+    pub fn contains(&self, cluster: ClusterId, key: &ObjectKey) -> bool {
+        self.scheduled.get(&cluster).is_some_and(|scheduled| scheduled.contains_key(key))
+    }
+
     /// Returns a hash of a cluster's directives that is equal in all instances; `None` if it has no directives.
     pub fn digest(&self, cluster: ClusterId) -> Option<u32> {
         let fields: Vec<_> = self

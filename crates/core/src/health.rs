@@ -7,6 +7,7 @@ mod failure_log;
 mod lost;
 mod monitor;
 mod probe;
+mod quota;
 mod targets;
 mod verdict;
 mod waits;

@@ -15,6 +15,7 @@ use signpost_kube::{ErrorReason, shorten};
 use tracing::warn;
 
 use super::LinkError;
+use super::budget::OpenLists;
 use super::format::{ClusterFacts, KindState, KindVersions, MAX_KNOWN_BALLOTS, StreamLine};
 use crate::source::Feed;
 use crate::source::convert::{self, Converted};
@@ -43,6 +44,7 @@ struct StreamState {
     logged_kinds: BTreeSet<ObjectKind>,
     /// Lists that have not ended. If the stream ends first, they change nothing.
     lists: BTreeMap<ObjectKind, (KindState, KindList)>,
+    list_sizes: OpenLists,
     /// Last ballots, the oldest first.
     ballots: VecDeque<KnownBallot>,
 }
@@ -137,6 +139,7 @@ impl<'a> StreamDecoder<'a> {
     /// Opens an empty list for each needed kind in `states`, which has the results of the sender's lists.
     fn start_lists(&mut self, states: &BTreeMap<String, KindState>) {
         self.stream.lists.clear();
+        self.stream.list_sizes = OpenLists::default();
         for kind in self.feed.config.kinds() {
             let state = match states.get(kind.label()) {
                 Some(state) => *state,
@@ -186,7 +189,14 @@ impl<'a> StreamDecoder<'a> {
         self.problems.report(kind, &converted, self.feed);
         match self.stream.lists.get_mut(&kind) {
             Some((_, list)) if list.is_full(kind, &self.feed.limits) => {}
-            Some((_, list)) => list.add(kind, converted),
+            Some(_) if self.stream.list_sizes.is_dropped(kind) => {}
+            Some((_, list)) => {
+                let dropped_kind = self.stream.list_sizes.add(kind, &converted, self.feed);
+                list.add(kind, converted);
+                if let Some((_, dropped)) = dropped_kind.and_then(|kind| self.stream.lists.get_mut(&kind)) {
+                    *dropped = KindList::default();
+                }
+            }
             None => {
                 self.feed.status.conditions().update(kind, &converted);
                 if matches!(converted, Converted::Object { .. }) {
@@ -207,6 +217,7 @@ impl<'a> StreamDecoder<'a> {
         let mut usable_lists = Vec::new();
         for (kind, (state, list)) in std::mem::take(&mut self.stream.lists) {
             self.report_state(kind, state);
+            let state = if self.stream.list_sizes.is_dropped(kind) { KindState::Failed } else { state };
             if !state.is_complete() && self.filled_kinds.contains(&kind) {
                 self.stream.kept_kinds.insert(kind);
                 continue;

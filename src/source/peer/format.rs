@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
 use signpost_core::model::Label;
 
+use super::budget::{MAX_DECODING_SIZE, decoding_size};
 use crate::files::snapshot::SnapshotLine;
 
 /// Path of the request. An incompatible change of the stream needs a new one.
@@ -129,6 +130,7 @@ impl StreamLine {
         let json = line.map(|line| serde_json::value::to_raw_value(&line).expect("objects can be encoded"));
         // One object must not end the stream, so a huge one counts as invalid.
         let object = json.filter(|json| json.get().len() <= MAX_BLOCK_SIZE / 2);
+        let object = object.filter(|json| decoding_size(json.get().as_bytes()) <= MAX_DECODING_SIZE / 2);
         StreamLine::Put { kind: kind.label().to_owned(), key, object }
     }
 
@@ -139,6 +141,9 @@ impl StreamLine {
 
     /// Decodes a line. Returns `None` if only a later version knows its key.
     pub fn decode(line: &[u8]) -> serde_json::Result<Option<StreamLine>> {
+        if decoding_size(line) > MAX_DECODING_SIZE {
+            return Err(serde::de::Error::custom("a line has too many values"));
+        }
         let error = match serde_json::from_slice(line) {
             Ok(decoded) => return Ok(Some(decoded)),
             Err(error) => error,

@@ -59,6 +59,10 @@ impl LoadReports {
         writer.changes
     }
 
+    pub fn contains(&self, cluster: ClusterId, key: &ObjectKey) -> bool {
+        self.0.get(&cluster).is_some_and(|reports| reports.contains_key(key))
+    }
+
     /// Converts the state to the cluster IDs of a new configuration. `new_id` returns `None` for a removed cluster.
     pub fn renumbered(self, new_id: impl Fn(ClusterId) -> Option<ClusterId>) -> LoadReports {
         let mut renumbered = LoadReports::default();

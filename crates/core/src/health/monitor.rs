@@ -15,6 +15,7 @@ use super::ballot::{
 use super::failure_log::FailureLog;
 use super::lost::{Outages, find_lost};
 use super::probe::{Probe, ProbeState, ProbeUpdate, ProberCommand, may_be_probed};
+use super::quota::ProbeQuotas;
 use super::targets::{BalancerNameLookup, ProbeTargets, belongs_to_another_cluster, probed_ports, probes_of};
 use super::verdict::{AddressVerdict, VoteTally, votes_for_removal};
 use crate::defects::defect;
@@ -42,6 +43,7 @@ pub struct HealthMonitor {
     /// Names that have a false condition in some cluster. Their answers also depend on whether their requests succeed.
     doubted: HashSet<FederatedKey>,
     targets: ProbeTargets,
+    quotas: ProbeQuotas,
     /// True for IPv4 and for IPv6 once a probe has reached another cluster with that family.
     working_families: [bool; 2],
     /// Ends of the hold times.
@@ -216,6 +218,7 @@ impl HealthMonitor {
             ignored: HashMap::new(),
             doubted: HashSet::new(),
             targets: ProbeTargets::default(),
+            quotas: ProbeQuotas::default(),
             working_families: [false; 2],
             returns: BTreeSet::new(),
             saved: HashMap::new(),
@@ -296,6 +299,7 @@ impl HealthMonitor {
         } else if !self.doubted.is_empty() {
             self.doubted.remove(key);
         }
+        self.quotas.forget(key);
         let wanted = self.wanted_probes(key, backends, lookup_name);
         let addresses = wanted.keys().cloned().collect();
         for (address, probes) in wanted {
@@ -329,7 +333,11 @@ impl HealthMonitor {
             for (address, probe) in ips.flat_map(|ip| probes_of(key, backend, &cluster.name, ip, lookup_name)) {
                 let ip = probe.address;
                 if may_be_probed(ip) && !belongs_to_another_cluster(ip, backend.cluster, &self.config.clusters) {
-                    wanted.entry(address).or_default().push(probe);
+                    let is_admitted =
+                        self.addresses.contains_key(&address) || self.quotas.admit(key, cluster, &self.config);
+                    if is_admitted {
+                        wanted.entry(address).or_default().push(probe);
+                    }
                 } else if self.refused_addresses.len() < MAX_REFUSED_ADDRESSES {
                     let is_new = self.refused_addresses.insert((address.cluster, ip));
                     if is_new {
@@ -479,7 +487,10 @@ impl HealthMonitor {
         let shared = ProbedAddress { service: None, ..address.clone() };
         let is_port_known =
             !probes.iter().any(Probe::sends_request) && self.state(&shared).is_some_and(|state| state.was_reached);
-        let state = self.addresses.entry(address.clone()).or_default();
+        let state = self.addresses.entry(address.clone()).or_insert_with(|| {
+            self.quotas.add_address(&address.cluster);
+            AddressState::default()
+        });
         if state.probes == probes {
             return;
         }
@@ -508,8 +519,14 @@ impl HealthMonitor {
             self.targets.replace(address, &state.probes, &[], &mut self.effects.commands);
             self.failing -= usize::from(state.health() != Health::Up);
             self.outages.remove(address);
+            self.quotas.remove_address(&address.cluster);
             self.own_ballot.is_outdated = true;
         }
+    }
+
+    /// Returns the number of names with an address in `cluster` that is not probed because of `limits.memoryPerPeer`.
+    pub fn unprobed_names(&self, cluster: &Label) -> usize {
+        self.quotas.unprobed_names(cluster)
     }
 
     /// Returns the state of a cluster's addresses for its snapshot.
@@ -620,6 +637,7 @@ impl HealthMonitor {
             let (_, address) = self.returns.pop_first().expect("there is a first hold time");
             changed.addresses.insert(address);
         }
+        self.effects.services.extend(self.quotas.take_retries(&self.config));
         changed.addresses.extend(self.targets.resume(&mut self.effects.commands));
         self.evaluate_changed(changed, now);
         self.update_lost();

@@ -171,18 +171,23 @@ impl ClusterObjects {
         }
     }
 
+    /// Reports whether an object with this key is stored.
+    pub fn contains_key(&self, kind: ObjectKind, key: &ObjectKey) -> bool {
+        let Some(indexed) = kind.indexed() else { return false };
+        match indexed {
+            IndexedKind::Service => key.to_service_key().is_some_and(|key| self.services.has_service(&key)),
+            IndexedKind::EndpointSlice => {
+                SliceKey::parse(key).is_some_and(|key| self.services.slice_owner(&key).is_some())
+            }
+            IndexedKind::ServiceExport => key.to_service_key().is_some_and(|key| self.exports.get(&key).is_some()),
+            IndexedKind::ServiceImport => key.to_service_key().is_some_and(|key| self.imports.get(&key).is_some()),
+            IndexedKind::Route(_) | IndexedKind::Gateway(_) | IndexedKind::Namespace => self.hosts.contains(kind, key),
+        }
+    }
+
     /// Reports whether a version of the object is stored.
     fn contains(&self, object: &Object) -> bool {
-        match object {
-            Object::Service(service) => self.services.has_service(&service.key),
-            Object::Slice(slice) => self.services.slice_owner(&SliceKey::new(slice)).is_some(),
-            Object::Export(export) => self.exports.get(&export.key).is_some(),
-            Object::Import(import) => self.imports.get(&import.key).is_some(),
-            Object::Route(_) | Object::Gateway(_) | Object::Namespace(_) => {
-                self.hosts.contains(object.kind(), &object.key())
-            }
-            Object::Load(_) | Object::Ballot(_) | Object::Directive(..) | Object::AcmeUpdates(..) => false,
-        }
+        self.contains_key(object.kind(), &object.key())
     }
 }
 

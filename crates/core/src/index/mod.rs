@@ -278,6 +278,11 @@ impl Index {
         self.clusters[cluster.index()].count(kind)
     }
 
+    /// Reports whether a cluster has a stored object with this key, also one whose deletion is postponed.
+    pub fn contains(&self, cluster: ClusterId, kind: ObjectKind, key: &ObjectKey) -> bool {
+        self.clusters[cluster.index()].contains_key(kind, key)
+    }
+
     /// Reports whether a cluster has objects that ask to publish host names: routes, Ingresses or annotated Services.
     pub fn has_routes(&self, cluster: ClusterId) -> bool {
         self.clusters[cluster.index()].hosts().has_routes()

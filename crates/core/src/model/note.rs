@@ -246,6 +246,10 @@ pub enum Reason {
     RoutesForbidden { kinds: String },
     #[error("limits.objectsPerCluster ({limit}) is reached, further {kinds} are ignored")]
     TooManyObjects { limit: u32, kinds: &'static str },
+    #[error("limits.memoryPerPeer ({limit_mib}Mi) is reached, {kinds} are missing or outdated")]
+    PeerOverBudget { limit_mib: usize, kinds: String },
+    #[error("limits.memoryPerPeer permits no further probes, {0} names have addresses without health checks")]
+    TooManyProbes(usize),
     #[error("{service} has more than {limit} EndpointSlices, further ones are ignored")]
     TooManySlices { service: ServiceKey, limit: usize },
     #[error(
@@ -341,6 +345,7 @@ impl Reason {
             NoGatewayService { .. } => Category::Cluster,
             ReadFailed { .. } | NoMcsApi | VotesForbidden | DirectivesForbidden => Category::Cluster,
             TooManyObjects { .. } | TooManySlices { .. } | TooManyEndpoints { .. } => Category::Cluster,
+            PeerOverBudget { .. } | TooManyProbes(_) => Category::Cluster,
             TooManyLoadBalancerNames(_) | HeldDeletions { .. } | MassUnready(_) => Category::Cluster,
         }
     }

@@ -55,7 +55,7 @@ pub use self::registered::{ClusterSecrets, Credentials, Registration, Registrati
 pub use self::scope::ClusterScope;
 pub use self::source::ClusterSource;
 pub use self::tls::{Protocol, TlsSettings};
-use self::values::{cidr, default_label, host_and_port, is_not, socket_address};
+use self::values::{cidr, default_label, host_and_port, is_not, memory_size, socket_address};
 pub use self::zone::{AnswerMode, BalancerNameMode, DnssecConfig, FamilyRule, Schema, ServiceConfig, ZoneConfig};
 use crate::dns::names::Name;
 use crate::model::{ClusterId, CookieSecret, CookieSecrets, FederatedKey, HostName, Label, View, ViewRule};
@@ -229,6 +229,8 @@ pub struct Limits {
     pub objects_per_cluster: u32,
     /// Maximum number of endpoints of a service in one cluster.
     pub endpoints_per_service: u32,
+    /// Maximum estimated memory for the objects of one peer, in bytes.
+    pub memory_per_peer: usize,
     /// Maximum rate of new DNSSEC signatures in this process.
     pub signatures_per_second: u32,
 }
@@ -261,6 +263,7 @@ impl Limits {
             // The default is twice the largest number that was measured in a cluster.
             objects_per_cluster: at.key("objectsPerCluster").number(1..=10_000_000, "objects").unwrap_or(200_000),
             endpoints_per_service: at.key("endpointsPerService").number(1..=1_000_000, "endpoints").unwrap_or(20_000),
+            memory_per_peer: at.key("memoryPerPeer").parse(memory_size).unwrap_or(128 << 20),
         }
     }
 }

@@ -107,6 +107,14 @@ pub fn topology(text: &str) -> Result<Arc<str>, String> {
     if is_topology(text) { Ok(text.into()) } else { Err(is_not(text, expected)) }
 }
 
+/// Parses an amount of memory in the notation of Kubernetes, and returns it in bytes.
+pub(super) fn memory_size(text: &str) -> Result<usize, String> {
+    let mut units = [("Mi", 1 << 20), ("Gi", 1 << 30)].into_iter();
+    let bytes = units.find_map(|(suffix, unit)| text.strip_suffix(suffix)?.parse::<u64>().ok()?.checked_mul(unit));
+    let bytes = bytes.filter(|bytes| (1..=64 << 30).contains(bytes)).and_then(|bytes| usize::try_from(bytes).ok());
+    bytes.ok_or_else(|| is_not(text, "an amount of memory from 1Mi to 64Gi, such as 128Mi"))
+}
+
 pub(super) fn ip_address(text: &str) -> Result<IpAddr, String> {
     text.parse().map_err(|_| is_not(text, "an IP address"))
 }

@@ -551,3 +551,31 @@ fn an_error_counts_while_a_ready_cluster_only_declines_the_request() {
     monitor.set_service("web", &backends);
     assert_eq!(monitor.health_after(other_http, Declined), [Health::Up; 2], "a refused route gives 404 too");
 }
+
+#[test]
+fn the_probes_of_a_peer_are_limited_and_start_when_there_is_room() {
+    let mut monitor = TestMonitor::new(QuorumConfig::Local);
+    let (config, health) = config(&["a", "b", "c"], QuorumConfig::Local);
+    let mut config = Config::clone(&config);
+    let link = crate::settings::PeerLink { address: "192.0.2.1:8057".to_owned(), keys: Vec::new(), identity: None };
+    config.clusters[1].source = ClusterSource::Peer(Box::new(link));
+    // This permits one address.
+    config.limits.memory_per_peer = 4096;
+    monitor.inner.reconfigure(Arc::new(config), &health);
+    monitor.set_service("web", &[backend(1, &[IP])]);
+
+    let backends = [backend(1, &["104.16.1.2"]), backend(2, &["104.16.2.1"])];
+    monitor.set_service("late", &backends);
+    monitor.set_service("local", &[backend(2, &["104.16.2.2"])]);
+    monitor.inner.tick(monitor.now);
+    assert!(!monitor.effects().services.contains(&key("late")));
+    assert_eq!(monitor.running(), [IP, "104.16.2.1", "104.16.2.2"]);
+    assert_eq!(monitor.inner.unprobed_names(&label("b")), 1);
+
+    monitor.set_service("web", &[]);
+    monitor.inner.tick(monitor.now);
+    assert!(monitor.effects().services.contains(&key("late")));
+    monitor.set_service("late", &backends);
+    assert_eq!(monitor.running(), ["104.16.1.2", "104.16.2.1", "104.16.2.2"]);
+    assert_eq!(monitor.inner.unprobed_names(&label("b")), 0);
+}
