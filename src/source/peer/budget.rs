@@ -10,6 +10,7 @@
 //! Stored objects and open lists do not share one budget. A cluster that needs more than half of it could otherwise never
 //! be listed again. The health monitor derives its own limit for probes from the same setting.
 
+mod attachments;
 mod ledger;
 mod size;
 

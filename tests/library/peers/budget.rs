@@ -201,6 +201,42 @@ fn lost_addresses_still_count() {
 }
 
 #[test]
+fn host_names_count_with_the_addresses_of_their_gateway_whichever_arrives_first() {
+    let find = |kind| objects("shop", json!({})).into_iter().find(|object| object.kind() == kind).unwrap();
+    let (Object::Gateway(mut gateway), Object::Route(route)) = (find(ObjectKind::Gateway), find(ObjectKind::HttpRoute))
+    else {
+        panic!("the kinds have these variants");
+    };
+    let narrow = Object::Gateway(gateway.clone());
+    gateway.addresses.ips = (1..=100).map(|last| [104, 16, 1, last].into()).collect();
+    let wide = Object::Gateway(gateway);
+    let routes = Vec::from_iter((0..100).map(|number| {
+        let mut route = route.clone();
+        route.key.name = format!("r{number}").into();
+        Object::Route(route)
+    }));
+
+    let feed = new_feed(&config(), OWN);
+    let mut reader = Reader::new(&feed);
+    for object in [&narrow].into_iter().chain(&routes) {
+        reader.apply(Update::Apply(object.clone()));
+    }
+    let total = reader.ledger.total();
+    assert_eq!(reader.skipped(), 0);
+    reader.apply(Update::Apply(wide.clone()));
+    assert_eq!((reader.skipped(), reader.ledger.total()), (1, total));
+
+    let mut reader = Reader::new(&feed);
+    for object in [&wide].into_iter().chain(&routes) {
+        reader.apply(Update::Apply(object.clone()));
+    }
+    let stored = reader.control.index().count(OWN, ObjectKind::HttpRoute);
+    assert!((10..40).contains(&stored), "{stored}");
+    reader.apply(Update::Apply(narrow));
+    assert!(reader.ledger.total() < total / 2);
+}
+
+#[test]
 fn restored_objects_count_and_cannot_exceed_the_budget() {
     let feed = new_feed(&config(), OWN);
     let mut reader = Reader::new(&feed);

@@ -11,6 +11,7 @@ use signpost_core::model::{ClusterId, Moment};
 use signpost_core::pacing::yield_if_due;
 use signpost_core::settings::Config;
 
+use super::attachments::{Attachment, Attachments};
 use super::report;
 use super::size::{balancer_size, object_size};
 use crate::source::status::SourceStatus;
@@ -23,21 +24,46 @@ const RESERVE_DIVISOR: usize = 16;
 #[derive(Default)]
 pub struct MemoryLedger {
     entries: BTreeMap<ObjectKind, HashMap<ObjectKey, LedgerEntry>>,
-    /// Sum of the sizes in bytes.
-    total: usize,
+    totals: Totals,
 }
 
-#[derive(Default, Clone, Copy)]
+/// Sums over all entries.
+#[derive(Default)]
+struct Totals {
+    /// Sum of the sizes in bytes.
+    size: usize,
+    attachments: Attachments,
+}
+
+#[derive(Default, Clone)]
 struct LedgerEntry {
     size: usize,
     /// Part of `size` for the last addresses of the object's load balancer.
     balancer_size: usize,
+    attachment: Attachment,
+}
+
+impl Totals {
+    fn bytes(&self) -> usize {
+        self.size + self.attachments.size()
+    }
+
+    fn replace(&mut self, old: &LedgerEntry, new: &LedgerEntry) {
+        self.remove(old);
+        self.size += new.size;
+        self.attachments.add(&new.attachment);
+    }
+
+    fn remove(&mut self, entry: &LedgerEntry) {
+        self.size -= entry.size;
+        self.attachments.remove(&entry.attachment);
+    }
 }
 
 impl MemoryLedger {
     /// Returns the estimated memory of the stored objects in bytes.
     pub fn total(&self) -> usize {
-        self.total
+        self.totals.bytes()
     }
 
     /// Passes an update of `cluster` to `control`, without the objects for which the budget has no room. Their stored
@@ -98,26 +124,29 @@ impl MemoryLedger {
         if !entries.contains_key(&key) {
             limit -= limit / RESERVE_DIVISOR;
         }
-        let old = entries.get(&key).copied().unwrap_or_default();
-        let mut new = LedgerEntry { size: object_size(object), balancer_size: balancer_size(object) };
+        let old = entries.get(&key).cloned().unwrap_or_default();
+        let attachment = Attachment::of(object);
+        let mut new = LedgerEntry { size: object_size(object), balancer_size: balancer_size(object), attachment };
         // The index keeps lost addresses for a grace period.
         if new.balancer_size == 0 {
-            new = LedgerEntry { size: new.size + old.balancer_size, balancer_size: old.balancer_size };
+            new.size += old.balancer_size;
+            new.balancer_size = old.balancer_size;
         }
 
-        let total = self.total - old.size + new.size;
-        if total > limit && new.size > old.size {
+        let old_total = self.totals.bytes();
+        self.totals.replace(&old, &new);
+        if self.totals.bytes() > limit.max(old_total) {
+            self.totals.replace(&new, &old);
             report(object.kind(), config.cluster(cluster), &config.limits, status);
             return false;
         }
         entries.insert(key, new);
-        self.total = total;
         true
     }
 
     fn release(&mut self, kind: ObjectKind, key: &ObjectKey) {
         if let Some(entry) = self.entries.get_mut(&kind).and_then(|entries| entries.remove(key)) {
-            self.total -= entry.size;
+            self.totals.remove(&entry);
         }
     }
 
@@ -143,7 +172,7 @@ impl MemoryLedger {
             yield_if_due();
             let is_stored = control.stores(cluster, kind, key);
             if !is_stored {
-                self.total -= entry.size;
+                self.totals.remove(entry);
             }
             is_stored
         });

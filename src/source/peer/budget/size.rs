@@ -30,6 +30,10 @@ const MAP_SIZE: usize = 640;
 const ADDRESS_SIZE: usize = 192;
 /// Host name in the table, in the index of listeners, or in the resolver of load balancers.
 const NAME_SIZE: usize = 512;
+/// Copy of a gateway's address for one host name, in the table and in the health monitor.
+const COPIED_ADDRESS_SIZE: usize = 256;
+/// Number of such copies that [`NAME_SIZE`] and [`OBJECT_SIZE`] already cover.
+const COVERED_ADDRESSES: usize = 2;
 /// Entry that links a route to the host name of a listener.
 const LINK_SIZE: usize = 16;
 
@@ -38,12 +42,13 @@ pub fn object_size(object: &Object) -> usize {
     let content = match object {
         Object::Service(service) => {
             let probe = service.probe.as_ref().map_or(0, |probe| json_size(&probe.to_string()));
-            json_size(service) + probe + service.route.as_deref().map_or(0, names_size)
+            let addresses = service.ingress.len() + service.hostnames.len();
+            json_size(service) + probe + service.route.as_deref().map_or(0, |route| names_size(route, addresses))
         }
         Object::Slice(slice) => json_size(slice),
         Object::Export(export) => json_size(export),
         Object::Import(import) => json_size(import),
-        Object::Route(route) => json_size(route) + names_size(route),
+        Object::Route(route) => json_size(route) + names_size(route, address_count(&route.addresses)),
         Object::Gateway(gateway) => json_size(gateway) + gateway.listeners.len() * NAME_SIZE,
         Object::Namespace(namespace) => json_size(namespace) + map_size(namespace.labels.len()),
         Object::Load(report) => json_size(report),
@@ -75,9 +80,24 @@ fn addresses_size(ips: usize, hostnames: usize) -> usize {
     ips * ADDRESS_SIZE + hostnames * 2 * NAME_SIZE
 }
 
-/// Returns the memory for the host names of a route.
-fn names_size(route: &Route) -> usize {
-    let mut size = 0;
+pub(super) fn address_count(addresses: &GatewayAddresses) -> usize {
+    addresses.ips.len() + addresses.hostnames.len()
+}
+
+/// Returns the number of host names that a route lists.
+pub(super) fn name_count(route: &Route) -> usize {
+    route.rules.iter().map(|rule| rule.hosts.len()).sum()
+}
+
+/// Returns the memory for copies of a gateway's `addresses` in all these `names`.
+pub(super) fn copied_addresses_size(names: usize, addresses: usize) -> usize {
+    names * addresses.saturating_sub(COVERED_ADDRESSES) * COPIED_ADDRESS_SIZE
+}
+
+/// Returns the memory for the host names of a route, of an Ingress or of a Service that has `addresses` itself.
+fn names_size(route: &Route, addresses: usize) -> usize {
+    let addresses = addresses.max(address_count(&route.annotations.target));
+    let mut size = copied_addresses_size(name_count(route), addresses);
     for rule in &route.rules {
         size += rule.hosts.len() * NAME_SIZE;
         // Such a rule can get the name of each listener.
