@@ -128,10 +128,11 @@ chart:
     # Namespaces of the ACME clients, which may reach the port for updates if the file has the section acme.
     acmeNamespaces: [cert-manager]
 
-  # These values include a database of cities (benches/RESULTS.md). A CPU limit would throttle bursts of queries.
+  # These values include a database of cities (benches/RESULTS.md). A quiet pod needs less than 10 millicores, and each
+  # 1,000 queries per second about 4 more (docs/operations.md, Sizing). A CPU limit would throttle bursts of queries.
   resources:
     requests:
-      cpu: 250m
+      cpu: 50m
       memory: 256Mi
       ephemeral-storage: 256Mi
     limits:
