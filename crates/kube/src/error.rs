@@ -31,7 +31,7 @@ pub enum ApiError {
     OlderVersion { known: String, got: String },
     #[error(
         "the API server belongs to another cluster (UID {got}, expected {known}); to accept it, change the cluster's \
-         kubeconfig and reload, or delete its snapshot and restart"
+         kubeconfig and reload, or discard its snapshot (docs/operations.md)"
     )]
     OtherCluster { known: String, got: String },
     #[error("the API server belongs to the same cluster as {other} (UID {uid})")]

@@ -165,7 +165,7 @@ impl<'a> StreamDecoder<'a> {
             if let Some(known) = status.cluster_uid().filter(|known| *known != uid) {
                 let text = format!(
                     "it runs in another cluster (UID {uid}, expected {known}); to accept that, change the cluster's address \
-                     and reload, or delete its snapshot and restart"
+                     and reload, or discard its snapshot (docs/operations.md)"
                 );
                 return Err(LinkError::new(ErrorReason::Identity, text));
             }
