@@ -33,7 +33,7 @@ pub enum Error {
     HelmNotStopped(io::Error),
     #[error(
         "{cause}\nthe upgrade of {cluster} has failed again; if the cause is in that cluster and not in the file, update \
-         the others with --skip {cluster}"
+         the others with `signpost apply --skip {cluster}`"
     )]
     FailedAgain { cause: Box<Error>, cluster: Label },
     #[error("cannot print the Helm command: {0}")]

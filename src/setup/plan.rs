@@ -21,6 +21,8 @@ pub struct Plan {
     pub(super) notes: Vec<String>,
     /// Clusters that have no steps, because they have failed during the planning.
     pub(super) skipped: Vec<SkippedCluster>,
+    /// Clusters that have no steps because of `--skip`. They do not make the command fail.
+    pub(super) left_out: Vec<Label>,
     pub(super) conclusion: Option<Conclusion>,
 }
 
@@ -78,6 +80,9 @@ impl Plan {
         }
         if !progress.skipped.is_empty() {
             return Err(Error::Skipped(progress.skipped));
+        }
+        for cluster in &self.left_out {
+            eprintln!("warning: {cluster} still has the old file (--skip): run `signpost apply` as soon as you can");
         }
         if progress.awaits_helm {
             return Conclusion::StartPods.text();

@@ -22,8 +22,6 @@ mod site;
 
 use std::path::Path;
 
-use signpost_core::model::Label;
-
 use self::file::ProductionFile;
 pub(super) use self::forwarding::Forwarding;
 use self::helm::Helm;
@@ -55,8 +53,6 @@ struct Planner {
     helm: Helm,
     /// Contexts of all clusters in `chart.clusters`, including the skipped ones.
     contexts: Vec<ContextChoice>,
-    /// Clusters that `--skip` names. Unlike those in `plan.skipped`, they do not make the command fail.
-    left_out: Vec<Label>,
     plan: Plan,
 }
 
@@ -178,7 +174,7 @@ impl Planner {
         if let Some(name) = options.skip.iter().find(|name| contexts.iter().all(|choice| choice.name != **name)) {
             return Err(UsageError::UnknownSkipped { name: name.clone() }.into());
         }
-        Ok(Planner { paths, file, helm, contexts, left_out: options.skip.clone(), plan: Plan::default() })
+        Ok(Planner { paths, file, helm, contexts, plan: Plan { left_out: options.skip.clone(), ..Plan::default() } })
     }
 
     /// Updates the contexts from `--context` and `--kubeconfig`, and adds unknown ones. Returns those that `--context` names.
@@ -200,18 +196,18 @@ impl Planner {
         required: &[ContextChoice],
     ) -> Result<Vec<ContextChoice>, UsageError> {
         self.check_not_left_out(required)?;
-        contexts.retain(|choice| !self.left_out.contains(&choice.name));
-        if contexts.is_empty() && !self.left_out.is_empty() {
+        contexts.retain(|choice| !self.plan.left_out.contains(&choice.name));
+        if contexts.is_empty() && !self.plan.left_out.is_empty() {
             return Err(UsageError::AllSkipped);
         }
-        for name in &self.left_out {
-            self.plan.notes.push(format!("{name} is not updated (--skip). Run `signpost apply` for it later."));
+        for name in &self.plan.left_out {
+            self.plan.notes.push(format!("{name} is not updated (--skip)."));
         }
         Ok(contexts)
     }
 
     fn check_not_left_out(&self, required: &[ContextChoice]) -> Result<(), UsageError> {
-        match required.iter().find(|choice| self.left_out.contains(&choice.name)) {
+        match required.iter().find(|choice| self.plan.left_out.contains(&choice.name)) {
             Some(choice) => Err(UsageError::SkippedButNeeded { name: choice.name.clone() }),
             None => Ok(()),
         }
@@ -327,7 +323,7 @@ impl Planner {
     fn begin(&mut self, staying: &[Site], leaving: &[Site]) -> Result<Vec<ZoneKey>, Error> {
         let sites: Vec<&Site> = staying.iter().chain(leaving).collect();
         check_distinct(&sites)?;
-        let has_skipped = !self.plan.skipped.is_empty() || !self.left_out.is_empty();
+        let has_skipped = !self.plan.skipped.is_empty() || !self.plan.left_out.is_empty();
         let keys = shared_keys::find(&self.file, &sites, has_skipped)?;
         let missing_keys: Vec<ZoneKey> = keys.iter().filter(|key| !key.path().exists()).cloned().collect();
         // A file without its keys or without any cluster is not valid yet. A later step checks it in any case.

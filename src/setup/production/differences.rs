@@ -104,6 +104,10 @@ fn without_secrets(value: &Value) -> Value {
     if let Some(list) = value.as_array() {
         return list.iter().map(without_secrets).collect();
     }
+    // A URL under a misspelled key must stay hidden too. The file may not be validated yet.
+    if value.as_str().is_some_and(|text| text.contains("://")) {
+        return "(not shown)".into();
+    }
     let Some(mapping) = value.as_object() else { return value.clone() };
     let mut shown = mapping.clone();
     for (key, value) in &mut shown {
@@ -152,6 +156,7 @@ chart: {files: {a.tsig: secret-2, same: secret-3}, clusters: [{name: a, extraEnv
             r#"- location.databases: {"url":"(not shown)"}"#,
         ];
         assert_eq!(changed, expected);
+        assert_eq!(lines("{}", "URL: https://example.com/?key=secret"), [r#"+ URL: "(not shown)""#]);
         for whole_sections in [lines(old, "{}"), lines("{}", old)] {
             assert_eq!(whole_sections.len(), 2);
             assert!(!whole_sections.concat().contains("secret"), "{whole_sections:?}");

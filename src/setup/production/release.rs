@@ -42,7 +42,11 @@ impl ReleaseUpgrade {
     pub fn describe(&self) -> Vec<String> {
         let verb = if self.is_new { "install" } else { "update" };
         let keys = if self.keys.is_empty() { "" } else { " and its DNSSEC keys" };
-        let order = if self.turn == Turn::Retry { " first, because its last upgrade has failed" } else { "" };
+        let order = if self.turn == Turn::Retry {
+            " again; its last upgrade has failed (--skip leaves a cluster out)"
+        } else {
+            ""
+        };
         let mut lines = vec![format!("{verb} the Helm release{keys}{order}")];
         lines.extend(self.differences.iter().map(|line| format!("  {line}")));
         for (list, name) in &self.dropped {
