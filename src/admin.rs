@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::control_plane::ControlPlaneClient;
 use crate::config::SharedConfig;
+use crate::files::snapshot::REGISTERED_CLUSTERS;
 use crate::history::History;
 use crate::metrics::{AdminRefusal, Metrics};
 use crate::report::ReportSources;
@@ -162,6 +163,7 @@ fn router(state: AdminState, main: Handle) -> Router {
         .route("/outline", get(show_outline))
         .route("/reloads", get(show_reloads))
         .route("/traffic", get(show_traffic))
+        .route(&format!("/snapshots/{REGISTERED_CLUSTERS}"), get(snapshots::send_registered_clusters))
         .route("/snapshots/{cluster}", get(snapshots::send))
         .fallback(|| async { (StatusCode::NOT_FOUND, NOT_FOUND) })
         .with_state(state);

@@ -198,9 +198,9 @@ impl Daemon {
         let discovered = Arc::<DiscoveredPlaces>::default();
         let reloads = Arc::new(ReloadLog::new(&origin));
         let mut config = origin.load().map_err(DaemonError::Config)?;
-        restore_registrations(&mut config, &registrations);
         downloads::fetch_missing(&config);
         let sibling = Sibling::copy_snapshots(&config).await;
+        restore_registrations(&mut config, &registrations);
         restore_places(&mut config, &discovered);
         let loaded = LoadedConfig::read_files(config)?;
         loaded.log_warnings();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::PathBuf;
 
 use axum::body::Body;
 use axum::extract::{Path, State};
@@ -31,6 +32,8 @@ pub struct SnapshotListEntry {
     pub is_synced: bool,
     /// True if the instance currently reads the cluster from its API server, its peer or its manifests.
     pub is_read: bool,
+    /// True if the instance has written or copied a snapshot of the cluster.
+    pub has_snapshot: bool,
 }
 
 /// Responds with the [`SnapshotList`].
@@ -39,13 +42,16 @@ pub(super) async fn list(State(state): State<AdminState>) -> Response {
 }
 
 fn list_clusters(state: &Inspector<'_>) -> SnapshotList {
+    let directory = &state.control.config().state_directory;
     let mut list = SnapshotList::new();
     for (id, cluster) in state.control.config().clusters_with_ids().filter(|(_, cluster)| cluster.has_backends()) {
         let tracked = state.control.cluster(id);
         let source = state.source(id);
         let has_contact = !tracked.is_unresponsive && !source.is_unreadable() && link_problem(source).is_none();
         let is_read = tracked.is_synced && tracked.snapshot_time().is_none() && has_contact;
-        list.insert(cluster.name.clone(), SnapshotListEntry { is_synced: tracked.is_synced, is_read });
+        let has_snapshot =
+            directory.as_ref().is_some_and(|directory| snapshot::path(directory, &cluster.name).exists());
+        list.insert(cluster.name.clone(), SnapshotListEntry { is_synced: tracked.is_synced, is_read, has_snapshot });
     }
     list
 }
@@ -53,10 +59,22 @@ fn list_clusters(state: &Inspector<'_>) -> SnapshotList {
 /// Responds with the snapshot file of a configured cluster, or with status 404.
 pub(super) async fn send(State(state): State<AdminState>, Path(cluster): Path<Label>) -> Response {
     let config = state.config.load().config.clone();
-    let (Some(directory), Some(_)) = (&config.state_directory, config.find_cluster(&cluster)) else {
-        return not_found(&cluster);
-    };
-    let path = snapshot::path(directory, &cluster);
+    match (&config.state_directory, config.find_cluster(&cluster)) {
+        (Some(directory), Some(_)) => send_file(snapshot::path(directory, &cluster)).await,
+        _ => not_found(),
+    }
+}
+
+/// Responds with the names and regions of the clusters that Secrets have registered, or with status 404.
+pub(super) async fn send_registered_clusters(State(state): State<AdminState>) -> Response {
+    let config = state.config.load().config.clone();
+    match &config.state_directory {
+        Some(directory) => send_file(directory.join(snapshot::REGISTERED_CLUSTERS)).await,
+        None => not_found(),
+    }
+}
+
+async fn send_file(path: PathBuf) -> Response {
     // A new snapshot replaces the file's name, so the content of the open file stays the same.
     let opened = compute(move || atomic::open(&path).and_then(|file| Ok((file.metadata()?.len(), file))));
     match opened.await {
@@ -64,11 +82,11 @@ pub(super) async fn send(State(state): State<AdminState>, Path(cluster): Path<La
             let body = Body::from_stream(ReaderStream::with_capacity(tokio::fs::File::from_std(file), PART_SIZE));
             ([(header::CONTENT_TYPE, "application/jsonl")], [(header::CONTENT_LENGTH, length)], body).into_response()
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => not_found(&cluster),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => not_found(),
         Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, format!("the snapshot cannot be read: {error}\n")),
     }
 }
 
-fn not_found(cluster: &Label) -> Response {
-    plain(StatusCode::NOT_FOUND, format!("this instance has no snapshot of {cluster}\n"))
+fn not_found() -> Response {
+    plain(StatusCode::NOT_FOUND, "this instance has no such snapshot\n".to_owned())
 }

@@ -145,7 +145,7 @@ impl Driver {
         self.compile().await;
         loop {
             let deadline = self.control.next_deadline().map(|at| self.started + at.0);
-            let has_peer_updates = self.has_peer_updates();
+            let has_peer_updates = self.waiting_peer_updates() > 0;
             let mut batch = None;
             tokio::select! {
                 biased;
@@ -181,13 +181,15 @@ impl Driver {
             self.publish_copy(&mut updates);
             self.compile().await;
             self.take_peer_turns().await;
+            let waiting_peer_updates = self.waiting_peer_updates();
             // A long list is compiled in several turns, so its updates are only measured if nothing is left.
             if let Some((count, received_at)) = batch
                 && self.control.pending_work().is_none()
+                && waiting_peer_updates == 0
             {
                 self.status.update_durations.add(count, received_at.elapsed());
             }
-            self.status.set_queued_updates(updates.len());
+            self.status.set_queued_updates(updates.len() + waiting_peer_updates);
         }
 
         // The queue is drained, because a reload may remove the clusters of these updates.
@@ -195,7 +197,7 @@ impl Driver {
             self.apply_updates(message, &mut updates);
             self.compile().await;
         }
-        while self.has_peer_updates() || self.control.pending_work().is_some() {
+        while self.waiting_peer_updates() > 0 || self.control.pending_work().is_some() {
             self.take_peer_turns().await;
             self.handle(Event::Compile);
             tokio::task::yield_now().await;
@@ -373,6 +375,12 @@ impl Driver {
     fn restore(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
         let ClusterSnapshot { header, hostnames, objects, overdue, health, waits } = snapshot;
         self.source(cluster).restore_sync_point(header.sync_point());
+        // As in a reload, another address may lead to a rebuilt cluster.
+        if let (Some(saved), Some(link)) = (&header.peer_address, self.control.config().cluster(cluster).source.peer())
+            && *saved != link.address
+        {
+            self.source(cluster).forget_cluster_uid();
+        }
         let restored = RestoredCluster {
             written: header.written,
             was_unresponsive: header.unresponsive,

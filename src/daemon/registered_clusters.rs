@@ -12,12 +12,10 @@ use signpost_core::settings::{Config, MAX_CLUSTERS, Registration};
 use tracing::warn;
 
 use crate::files::atomic;
+use crate::files::snapshot::REGISTERED_CLUSTERS;
 use crate::source::secrets::Registrations;
 use crate::source::status::ErrorReason;
 
-/// Name of the file in the state directory that lists the clusters registered by Secrets. Snapshot files have another
-/// suffix, so it cannot collide with one.
-const FILE_NAME: &str = "clusters.registered";
 const FORMAT: u32 = 1;
 /// Maximum size in bytes of the state file that lists the registered clusters. It is enough for the maximum number of
 /// clusters with the longest names.
@@ -36,7 +34,7 @@ struct StoredCluster {
 }
 
 fn file_path(directory: &Path) -> PathBuf {
-    directory.join(FILE_NAME)
+    directory.join(REGISTERED_CLUSTERS)
 }
 
 /// Restores the clusters that an earlier process knew, until this process has listed the Secrets.

@@ -18,13 +18,16 @@ use tracing::{info, warn};
 
 use super::driver::ClusterData;
 use crate::admin::snapshots::{SnapshotList, SnapshotListEntry};
-use crate::files::{atomic, snapshot};
+use crate::files::atomic;
+use crate::files::snapshot::{self, REGISTERED_CLUSTERS};
 
 /// Time limit for the whole copy, with all its attempts.
 const COPY_TIME: Duration = Duration::from_secs(5);
 /// Time for which a sibling may be silent. It leaves time to try another one.
 const SILENCE_LIMIT: Duration = Duration::from_millis(1_500);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Maximum number of requests for one file, so that it cannot use up the time of the others.
+const MAX_FILE_ATTEMPTS: usize = 10;
 /// Maximum size of all copied files in bytes, which is enough for 300,000 Services. It keeps a pod within the chart's limits
 /// of memory and disk.
 const MAX_TOTAL_SIZE: usize = 256 << 20;
@@ -54,11 +57,11 @@ impl Sibling {
                 return Sibling::default();
             }
         };
+        if config.cluster_secrets.is_some() {
+            client.copy(REGISTERED_CLUSTERS, &directory.join(REGISTERED_CLUSTERS)).await;
+        }
         for cluster in clusters_to_copy(config, &list) {
-            match client.copy(cluster, directory).await {
-                Ok(bytes) => info!(%cluster, address, bytes, "snapshot copied"),
-                Err(error) => warn!(%cluster, address, error = error.to_string(), "snapshot not copied"),
-            }
+            client.copy(cluster.as_str(), &snapshot::path(directory, cluster)).await;
         }
         Sibling(list)
     }
@@ -81,7 +84,7 @@ fn clusters_to_copy<'l>(config: &Config, list: &'l SnapshotList) -> Vec<&'l Labe
     let mut clusters = Vec::new();
     for (cluster, entry) in list.iter().take(MAX_CLUSTERS) {
         // The clusters that Secrets register are not known yet.
-        if entry.is_synced && (config.find_cluster(cluster).is_some() || config.cluster_secrets.is_some()) {
+        if entry.has_snapshot && (config.find_cluster(cluster).is_some() || config.cluster_secrets.is_some()) {
             clusters.push(cluster);
         }
     }
@@ -122,30 +125,42 @@ impl<'a> SiblingClient<'a> {
     }
 
     async fn list(&mut self) -> Result<SnapshotList, CopyError> {
-        Ok(serde_json::from_slice(&self.get("/snapshots", MAX_LIST_SIZE).await?)?)
+        Ok(serde_json::from_slice(&self.get("/snapshots", MAX_LIST_SIZE, usize::MAX).await?)?)
     }
 
-    /// Stores the snapshot of `cluster` in `directory`. Returns its size in bytes.
-    async fn copy(&mut self, cluster: &Label, directory: &Path) -> Result<usize, CopyError> {
-        let content = self.get(&format!("/snapshots/{cluster}"), self.remaining_bytes).await?;
+    /// Stores the response to `/snapshots/NAME` in `file`, and logs the result.
+    async fn copy(&mut self, name: &str, file: &Path) {
+        match self.try_copy(name, file).await {
+            Ok(bytes) => info!(name, address = self.address, bytes, "snapshot copied"),
+            Err(error) => warn!(name, address = self.address, error = error.to_string(), "snapshot not copied"),
+        }
+    }
+
+    /// Returns the size of the stored file in bytes.
+    async fn try_copy(&mut self, name: &str, file: &Path) -> Result<usize, CopyError> {
+        let content = self.get(&format!("/snapshots/{name}"), self.remaining_bytes, MAX_FILE_ATTEMPTS).await?;
         self.remaining_bytes -= content.len();
         let written = block_in_place(|| {
-            atomic::create_private_directory(directory)?;
-            atomic::replace(&snapshot::path(directory, cluster), atomic::PRIVATE, &content)
+            atomic::create_private_directory(file.parent().expect("the file is in the state directory"))?;
+            atomic::replace(file, atomic::PRIVATE, &content)
         });
         written.map(|()| content.len()).map_err(CopyError::Write)
     }
 
-    /// Repeats a request until it succeeds or the time is over. Behind a Service, each connection can reach another pod.
-    async fn get(&mut self, path: &str, max_bytes: usize) -> Result<Vec<u8>, CopyError> {
+    /// Repeats a request until it succeeds, or the time or the `attempts` are used up. Behind a Service, each connection can
+    /// reach another pod.
+    async fn get(&mut self, path: &str, max_bytes: usize, attempts: usize) -> Result<Vec<u8>, CopyError> {
         let mut last_error = CopyError::TimedOut;
-        while Instant::now() < self.deadline {
+        for _ in 0..attempts {
             match timeout_at(self.deadline, self.get_once(path, max_bytes)).await {
                 Ok(Ok(body)) => return Ok(body),
                 Ok(Err(error)) => last_error = error,
                 Err(_) => break,
             }
             self.failures += 1;
+            if Instant::now() >= self.deadline {
+                break;
+            }
             sleep(RETRY_PAUSE).await;
         }
         Err(last_error)

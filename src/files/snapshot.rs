@@ -51,6 +51,9 @@ use crate::files::atomic::{self, FileReplacement};
 
 /// Format of the snapshots that this version writes, and the only one that it reads.
 pub const FORMAT: u32 = 1;
+/// Name of the file beside the snapshots that lists the clusters which Secrets have registered. Its suffix differs, so no
+/// snapshot can have this name.
+pub const REGISTERED_CLUSTERS: &str = "clusters.registered";
 /// Age at which an unfinished snapshot counts as abandoned. No process takes this long to write one.
 const DRAFT_MAX_AGE: Duration = Duration::from_secs(3_600);
 
@@ -68,6 +71,9 @@ pub struct SnapshotHeader {
     /// True if the cluster's API server had been silent for a minute.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unresponsive: bool,
+    /// Address of the peer from which the cluster was read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer_address: Option<String>,
     /// UID of the namespace `kube-system`, which identifies the cluster.
     uid: Option<String>,
     /// Last resourceVersion of each kind and watched namespace.
@@ -198,6 +204,7 @@ impl SnapshotHeader {
             scope: ClusterScope::new(cluster),
             place: cluster.location_from_nodes.then_some(place),
             unresponsive: false,
+            peer_address: cluster.source.peer().map(|link| link.address.clone()),
             uid: sync_point.cluster_uid,
             versions,
         }

@@ -285,6 +285,14 @@ fn rotate_credentials(signpost: &Signpost, central: &Cluster, oslo: &Cluster) {
     });
 }
 
+/// Checks that an instance without snapshots gets the registered clusters from `sibling`.
+fn check_new_pod(sibling: &Signpost, central: &Cluster) {
+    let state = tempfile::tempdir().expect("a temporary directory");
+    let mut setup = Setup { sync_wait: Duration::ZERO, ..setup(central, state.path()) };
+    setup.sections = setup.sections.replace("state: {", &format!("state: {{copyFrom: '{}', ", sibling.ports.admin));
+    wait_for_answer(&Signpost::start(&setup), "only-oslo", &[OSLO]);
+}
+
 /// Without the API server that holds the Secrets, the registered clusters remain in use.
 fn restart_without_central_cluster(
     signpost: Signpost,
@@ -299,6 +307,7 @@ fn restart_without_central_cluster(
     assert_holds("the answer contains all clusters", Duration::from_secs(3), || {
         check_answer(&signpost, "cart", &[CENTRAL, OSLO, ROME])
     });
+    check_new_pod(&signpost, central);
     signpost.stop();
     // After a restart, the program uses the registrations on disk, which contain no credentials.
     let signpost = Signpost::start(&setup(central, state.path()));

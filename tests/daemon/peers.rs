@@ -369,6 +369,15 @@ fn a_second_cluster_with_the_key_is_refused_until_the_address_changes() {
         expect_status(&reader, "it runs in another cluster (UID uid-2, expected uid-1)");
     }
     has_address(&reader, 1).unwrap();
+
+    // A new pod can get the new address before the old pod does.
+    let mut new_pod = pair.keys.setup(address, None);
+    new_pod.clusters[0].export = "all";
+    new_pod.sections +=
+        &format!("state: {{directory: {:?}, copyFrom: '{}'}}\n", pair.keys.path("new"), reader.ports.admin);
+    let new_pod = Signpost::start(&new_pod);
+    assert!(new_pod.log().contains("restored from snapshot"), "{}", new_pod.log());
+    expect_address(&new_pod, 2);
     reconfigure(&reader, &pair.balancer.address.to_string(), &format!("localhost:{}", address.port()));
     expect_address(&reader, 2);
 }

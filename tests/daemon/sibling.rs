@@ -52,7 +52,7 @@ fn new_pods_know_a_cluster_whose_api_server_is_down() {
 
     // The second new pod gets the data from the first one, which has never read the cluster either.
     for name in ["first", "second"] {
-        wait_for_list(&running, "cluster-2", json!({"isSynced": true, "isRead": false}));
+        wait_for_list(&running, "cluster-2", json!({"isSynced": true, "isRead": false, "hasSnapshot": true}));
         let next = Signpost::start(&with_region_from_nodes(new_pod(&federation, name, running.ports.admin)));
         assert_answer(&next, "only-2", address(2, 1));
         let status = next.run_command(&["status"]).expect("a status");
@@ -70,9 +70,8 @@ fn a_new_pod_waits_only_for_the_clusters_that_its_sibling_reads() {
     let federation = ThreeClusters::with_services();
     federation.run_only(&[1, 2]);
     let sibling = federation.start();
-    wait_for_list(&sibling, "cluster-1", json!({"isSynced": true, "isRead": true}));
-    wait_for_list(&sibling, "cluster-3", json!({"isSynced": false, "isRead": false}));
-    wait_for("the snapshot", DEADLINE, || check_equal(federation.snapshot(1).is_file(), true));
+    wait_for_list(&sibling, "cluster-1", json!({"isSynced": true, "isRead": true, "hasSnapshot": true}));
+    wait_for_list(&sibling, "cluster-3", json!({"isSynced": false, "isRead": false, "hasSnapshot": false}));
 
     // The sibling takes a minute to notice the silence.
     federation.apis[0].set_frozen(true);
@@ -123,7 +122,7 @@ fn own_snapshots_are_not_replaced_by_copies() {
 fn scripted_sibling(mut snapshot: impl FnMut(&str) -> Option<Vec<u8>> + Send + 'static) -> SocketAddr {
     let listener = TcpListener::bind(loopback(0)).expect("a free port");
     let address = listener.local_addr().expect("an address");
-    let entry = json!({"isSynced": true, "isRead": false, "fromNewerVersion": 1});
+    let entry = json!({"isSynced": true, "isRead": false, "hasSnapshot": true, "fromNewerVersion": 1});
     let list = json!({"cluster-1": entry, "cluster-2": entry, "cluster-3": entry}).to_string();
     web::serve(listener, move |path| if path == "/snapshots" { Some(list.clone().into()) } else { snapshot(path) });
     address

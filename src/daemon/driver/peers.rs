@@ -35,8 +35,8 @@ impl Driver {
         Some(self.peers.entry(config.name.clone()).or_default())
     }
 
-    pub(super) fn has_peer_updates(&self) -> bool {
-        self.peers.values().any(|peer| !peer.updates.is_empty())
+    pub(super) fn waiting_peer_updates(&self) -> usize {
+        self.peers.values().map(|peer| peer.updates.len()).sum()
     }
 
     /// Gives one turn to each peer.
