@@ -157,6 +157,12 @@ async fn read_last_copy(
         }
     }
 
+    // Another copy would be no better, so no further one is requested.
+    feed.status.set_has_cluster_data(true);
+    if feed.status.kinds_over_budget().next().is_some() {
+        return Err(LinkError::new(ErrorReason::Server, "its last copy exceeds limits.memoryPerPeer"));
+    }
+
     let mut objects = Vec::new();
     for update in updates {
         match update {
@@ -169,7 +175,6 @@ async fn read_last_copy(
     let copy = RestoredCluster { written, was_unresponsive, objects, ..RestoredCluster::default() };
     // The queue is only closed while the process ends.
     let _ = feed.updates.send((feed.cluster.clone(), SourceData::LastCopy(copy))).await;
-    feed.status.set_has_cluster_data(true);
     Ok(())
 }
 

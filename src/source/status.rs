@@ -32,7 +32,7 @@ pub struct SourceStatus {
     forbidden: [AtomicBool; ObjectKind::ALL.len()],
     /// Kinds of which the server had objects before the source started.
     inherited: [AtomicBool; ObjectKind::ALL.len()],
-    /// True if the cluster is synced or restored, or if its peer's lists are on their way to the index.
+    /// True if the cluster is synced or restored, or if its peer has sent its lists.
     has_cluster_data: AtomicBool,
     /// Required kinds whose last request has failed.
     unreadable: [AtomicBool; ObjectKind::ALL.len()],
