@@ -128,8 +128,8 @@ chart:
     # Namespaces of the ACME clients, which may reach the port for updates if the file has the section acme.
     acmeNamespaces: [cert-manager]
 
-  # These values include a database of cities (benches/RESULTS.md). A quiet pod needs less than 10 millicores, and each
-  # 1,000 queries per second about 4 more (docs/operations.md, Sizing). A CPU limit would throttle bursts of queries.
+  # These values include a database of cities (benches/RESULTS.md). A quiet pod uses about 6 millicores.
+  # docs/operations.md has the cost of queries and probes. A CPU limit would throttle bursts of queries.
   resources:
     requests:
       cpu: 50m
