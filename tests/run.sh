@@ -44,7 +44,7 @@ jobs_of_release_check() {
     # In Kubernetes 1.29, a list causes no bookmarks.
     job oldest_source normal clusters kube_source:: --skip a_list_triggers_bookmarks
     job installations isolated deployment --ignored
-    job mixed_versions normal clusters mixed_versions:: --ignored
+    job mixed_versions isolated clusters mixed_versions:: --ignored
     job istio_gateways istio gateways
     job istio_mesh istio mesh
 }

@@ -7,12 +7,13 @@ use std::time::Duration;
 use signpost_testkit::client::DnsClient;
 use signpost_testkit::cluster::{Cluster, Controllers, User};
 use signpost_testkit::dig::sorted_addresses;
-use signpost_testkit::helper_process::start_backend;
-use signpost_testkit::namespace::NetworkNamespace;
 use signpost_testkit::peers::PeerKeys;
 use signpost_testkit::signpost::{MemberSource, Setup, Signpost, ZONE, http_get, metric, program};
 use signpost_testkit::voting::{TIMEOUT, WEB_PORT, address, service, voter_metric};
 use signpost_testkit::{check_equal, loopback, wait_for};
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Metric with the number of addresses that are down.
 const DOWN: &str = r#"signpost_health_addresses{health="down"}"#;
@@ -47,7 +48,8 @@ impl MixedFederation {
     fn direct(&self, verb: &str, own: usize, instance: &Signpost) {
         let mut command = Command::new(&self.programs[own - 1]);
         command.args([verb, &format!("cluster-{own}"), "--timeout", "1m", "--config"]).arg(instance.config());
-        let output = command.arg("--kubeconfig").arg(self.clusters[own - 1].kubeconfig()).output().unwrap();
+        let output =
+            command.arg("--kubeconfig").arg(self.clusters[own - 1].kubeconfig_for(User::Admin)).output().unwrap();
         assert!(output.status.success(), "{verb} of cluster-{own}: {output:?}");
     }
 }
@@ -75,33 +77,22 @@ fn metrics(instance: &Signpost) -> String {
 #[ignore = "slow: run `make release-check`"]
 fn both_versions_exchange_objects_drains_and_votes() {
     let other = std::env::var("SIGNPOST_OTHER_PROGRAM").expect("SIGNPOST_OTHER_PROGRAM names the other version");
-    let network = NetworkNamespace::new();
-    // kube-apiserver does not start without a default route.
-    for command in [
-        "ip link add outside up type veth peer name nowhere",
-        "ip link set nowhere up",
-        "ip address add 192.0.2.1/24 dev outside",
-        "ip route add default via 192.0.2.2",
-        "ip address add 104.16.1.1/32 dev lo",
-        "ip address add 104.16.2.1/32 dev lo",
-    ] {
-        network.run(command);
-    }
-    network.enter(|| {
-        let clusters = ["cluster-1", "cluster-2"].map(|name| Cluster::start_with(name, Controllers::None));
-        check(
-            &MixedFederation { programs: [program().to_owned(), other], clusters, keys: PeerKeys::default() },
-            &network,
-        );
-    });
+    let clusters = ["cluster-1", "cluster-2"].map(|name| Cluster::start_with(name, Controllers::None));
+    check(&MixedFederation { programs: [program().to_owned(), other], clusters, keys: PeerKeys::default() });
 }
 
-fn check(federation: &MixedFederation, network: &NetworkNamespace) {
-    let directory = tempfile::tempdir().unwrap();
-    let listen = |n| {
-        start_backend(network, directory.path(), &format!("balancer-{n}"), &format!("{}:{WEB_PORT}", address(n, 1)))
-    };
-    let mut balancers = [1, 2].map(|n| Some(listen(n)));
+/// Accepts connections at the load balancer address of `cluster`, until the handle is dropped.
+fn start_balancer(runtime: &Runtime, cluster: usize) -> AbortOnDropHandle<()> {
+    let ip = address(cluster, 1);
+    let added = Command::new("ip").args(["address", "replace", &ip, "dev", "outside"]).status().unwrap();
+    assert!(added.success(), "this test needs the network namespace of tests/isolated.sh");
+    let listener = runtime.block_on(TcpListener::bind((ip, WEB_PORT))).unwrap();
+    AbortOnDropHandle::new(runtime.spawn(async move { while listener.accept().await.is_ok() {} }))
+}
+
+fn check(federation: &MixedFederation) {
+    let runtime = Runtime::new().unwrap();
+    let mut balancers = [1, 2].map(|n| Some(start_balancer(&runtime, n)));
     for (n, cluster) in (1..).zip(&federation.clusters) {
         cluster.apply(&service("shop", "web", WEB_PORT));
         cluster.set_ingress("shop", "web", &[&address(n, 1)]);
@@ -122,12 +113,12 @@ fn check(federation: &MixedFederation, network: &NetworkNamespace) {
     }
     // An address is only down with the votes of both clusters.
     for (own, other) in [(1, 2), (2, 1)] {
-        balancers[own - 1].take().unwrap().kill();
+        balancers[own - 1] = None;
         for instance in &instances {
             wait_for("the verdict", TIMEOUT, || check_equal(metric(&metrics(instance), DOWN), Some(1.0)));
         }
         expect_clusters(&instances, &[other]);
-        balancers[own - 1] = Some(listen(own));
+        balancers[own - 1] = Some(start_balancer(&runtime, own));
         expect_clusters(&instances, &[1, 2]);
     }
     for metrics in instances.iter().map(metrics) {
