@@ -575,8 +575,8 @@ impl Daemon {
     /// Returns the names of the clusters whose first sync the server waits for, plus `clusterSecrets` if those are unread.
     fn unsynced(&self) -> Vec<String> {
         let mut names = Vec::new();
-        for (cluster, data) in self.driver_status.cluster_data() {
-            if self.sibling.is_awaited(&cluster, data) {
+        for (cluster, state) in self.driver_status.sync_states() {
+            if self.sibling.is_awaited(&cluster, state) {
                 names.push(cluster.to_string());
             }
         }

@@ -27,13 +27,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use self::peers::PeerQueue;
+pub use self::status::DriverStatus;
 use self::status::PublishedCluster;
-pub use self::status::{ClusterData, DriverStatus};
 use super::resolver::{BalancerNameResolver, hostname_resolver};
 use crate::files::snapshot::{self, ClusterSnapshot};
 use crate::health::{HealthTasks, instance_name, random_number};
 use crate::pacing::wait_until;
 use crate::peering::{CopyWriter, SourceProgress};
+use crate::report::status::SyncState;
 use crate::report::{Inspector, InspectorClient, InspectorRequest};
 use crate::source::status::SourceStatus;
 use crate::source::{SharedClusterId, SourceData, SourceMessage};
@@ -226,7 +227,7 @@ impl Driver {
     fn publish_clusters(&self) {
         let clusters = self.control.config().clusters_with_ids().map(|(id, cluster)| PublishedCluster {
             name: cluster.name.clone(),
-            data: ClusterData::of(self.control.cluster(id)),
+            state: SyncState::new(self.control.cluster(id).snapshot_time(), self.control.cluster(id).is_synced),
             is_peer: cluster.source.peer().is_some() && cluster.is_watched(),
             source: self.source(id).clone(),
         });

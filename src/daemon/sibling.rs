@@ -16,10 +16,10 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
-use super::driver::ClusterData;
 use crate::admin::snapshots::{SnapshotList, SnapshotListEntry};
 use crate::files::atomic;
 use crate::files::snapshot::{self, REGISTERED_CLUSTERS};
+use crate::report::status::SyncState;
 
 /// Time limit for the whole copy, with all its attempts.
 const COPY_TIME: Duration = Duration::from_secs(5);
@@ -66,15 +66,14 @@ impl Sibling {
         Sibling(list)
     }
 
-    /// Reports whether the start waits for a cluster of which this instance has `data`. It waits until it knows as much as
-    /// the sibling, and for the objects of a cluster that the sibling does not list.
-    pub fn is_awaited(&self, cluster: &Label, data: ClusterData) -> bool {
-        let needed = match self.0.get(cluster) {
-            Some(SnapshotListEntry { is_read: true, .. }) => ClusterData::Listed,
-            Some(SnapshotListEntry { is_synced: true, .. }) | None => ClusterData::Restored,
-            Some(SnapshotListEntry { is_synced: false, .. }) => ClusterData::Missing,
-        };
-        data < needed
+    /// Reports whether the start waits for a cluster that has this `state` here. It waits until this instance knows as much
+    /// as the sibling. A cluster that the sibling does not list must be synced or restored.
+    pub fn is_awaited(&self, cluster: &Label, state: SyncState) -> bool {
+        match self.0.get(cluster) {
+            Some(SnapshotListEntry { is_read: true, .. }) => state != SyncState::Synced,
+            Some(SnapshotListEntry { is_synced: true, .. }) | None => state == SyncState::NotSynced,
+            Some(SnapshotListEntry { is_synced: false, .. }) => false,
+        }
     }
 }
 

@@ -6,6 +6,7 @@ mod names;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use signpost_core::health::{AddressState, HealthMonitor, VoterStatus};
 use signpost_core::index::ObjectKind;
@@ -136,6 +137,17 @@ pub enum SyncState {
     /// Cluster without data. A name that only this cluster could have is answered with SERVFAIL, or with NXDOMAIN
     /// if the cluster is [absent](ClusterStatus::absent).
     NotSynced,
+}
+
+impl SyncState {
+    /// Returns the state of a cluster. `snapshot_time` is set while some of its objects come from a snapshot.
+    pub fn new(snapshot_time: Option<Timestamp>, is_synced: bool) -> SyncState {
+        match (snapshot_time, is_synced) {
+            (Some(_), _) => SyncState::FromSnapshot,
+            (None, true) => SyncState::Synced,
+            (None, false) => SyncState::NotSynced,
+        }
+    }
 }
 
 /// Instances of a cluster whose ballots count. A ballot holds all health votes of one instance.
@@ -360,11 +372,7 @@ impl ClusterStatus {
 
         ClusterStatus {
             name: cluster.name.to_string(),
-            state: match (from_snapshot, state.control.index().is_synced(id)) {
-                (Some(_), _) => SyncState::FromSnapshot,
-                (None, true) => SyncState::Synced,
-                (None, false) => SyncState::NotSynced,
-            },
+            state: SyncState::new(from_snapshot, state.control.index().is_synced(id)),
             peer: cluster.source.peer().map(|link| link.address.clone()),
             snapshot_time: from_snapshot.map(|written| written.to_string()),
             contact_age_seconds: state.seconds_since(state.source(id).last_contact()),

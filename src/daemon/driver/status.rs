@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use signpost_core::control::TrackedCluster;
 use signpost_core::index::ObjectKind;
 use signpost_core::metrics::Scrape;
 use signpost_core::model::{Category, Label};
@@ -18,6 +17,7 @@ use crate::history::History;
 use crate::mailbox::Mailbox;
 use crate::metrics::Histogram;
 use crate::peering::ClusterCopy;
+use crate::report::status::SyncState;
 use crate::source::peer::link_problem;
 use crate::source::status::{ErrorReason, SourceStatus};
 
@@ -54,38 +54,15 @@ struct Published {
 #[derive(Clone)]
 pub(super) struct PublishedCluster {
     pub name: Label,
-    pub data: ClusterData,
+    pub state: SyncState,
     pub is_peer: bool,
     pub source: Arc<SourceStatus>,
 }
 
-/// Origin of the objects that an instance has of a cluster, from the worst to the best.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ClusterData {
-    /// The cluster has not synced.
-    Missing,
-    /// Some objects are from a snapshot.
-    Restored,
-    /// All objects are from the cluster's source.
-    Listed,
-}
-
-impl ClusterData {
-    pub(super) fn of(cluster: &TrackedCluster) -> ClusterData {
-        if !cluster.is_synced {
-            ClusterData::Missing
-        } else if cluster.snapshot_time().is_some() {
-            ClusterData::Restored
-        } else {
-            ClusterData::Listed
-        }
-    }
-}
-
 impl DriverStatus {
-    /// Returns the name of each cluster, and the origin of its objects.
-    pub fn cluster_data(&self) -> Vec<(Label, ClusterData)> {
-        self.lock().clusters.iter().map(|cluster| (cluster.name.clone(), cluster.data)).collect()
+    /// Returns the name and the state of each cluster.
+    pub fn sync_states(&self) -> Vec<(Label, SyncState)> {
+        self.lock().clusters.iter().map(|cluster| (cluster.name.clone(), cluster.state)).collect()
     }
 
     /// Returns the status of a cluster's source.
