@@ -53,7 +53,7 @@ pub struct ClusterDirectives {
     /// Time of day by which the server starts and ends directives.
     #[serde(default)]
     pub clock: Option<Timestamp>,
-    /// The same time for each instance whose ballot has it, by `CLUSTER/INSTANCE`.
+    /// Time of day in each instance whose ballot states one. The keys have the form `CLUSTER/INSTANCE`.
     #[serde(default)]
     pub voter_clocks: BTreeMap<String, Timestamp>,
     /// Voters that may not have applied these directives: `CLUSTER/INSTANCE` for a ballot that shows other directives, and

@@ -128,7 +128,7 @@ chart:
     # Namespaces of the ACME clients, which may reach the port for updates if the file has the section acme.
     acmeNamespaces: [cert-manager]
 
-  # These values include a database of cities (benches/RESULTS.md). A quiet pod uses about 6 millicores.
+  # These values include a database of cities (benches/RESULTS.md). A quiet pod uses 6 to 10 millicores.
   # docs/operations.md has the cost of queries and probes. A CPU limit would throttle bursts of queries.
   resources:
     requests:
