@@ -64,10 +64,12 @@ fn requests_fail_only_until_a_failure_is_detected_and_the_ttl_ends() {
     wait_for("a request of curl", DEADLINE, || {
         check_equal(curl.requests().iter().any(|r| r.is_served_by("oregon")), true)
     });
+    let killed_pod = application_address(oregon);
     kill_application(oregon);
     let killed = uptime();
     users.observe("the pods in oregon die", [NoFailure("berlin"), Failover("berlin"), Failover("berlin")]);
     check_next_address(curl, killed);
+    forget_connections(oregon, &killed_pod);
     oregon.kubectl(&["-n", "shop", "scale", "deployment/cart", "--replicas=1"]);
     users.observe("the pods return", AT_HOME);
 
@@ -87,7 +89,6 @@ fn requests_fail_only_until_a_failure_is_detected_and_the_ttl_ends() {
     users.observe("the pods in berlin are replaced", [NoFailure("berlin"), NoFailure("oregon"), NoFailure("berlin")]);
     oregon.reconnect();
     users.observe("oregon returns", AT_HOME);
-    forget_unanswered_connections(oregon);
 
     let [status, explain, drain, undrain, history] = documented_commands("Operate");
     world.assert_prints(drain, "using the pod");
@@ -133,6 +134,13 @@ fn check_both_name_servers(world: &World, expected: &Node) {
     }
 }
 
+/// Returns the address of the application's only pod.
+fn application_address(node: &Node) -> String {
+    let slices = "kubernetes.io/service-name=cart";
+    let address = "jsonpath={.items[0].endpoints[0].addresses[0]}";
+    node.kubectl(&["-n", "shop", "get", "endpointslices", "--selector", slices, "-o", address])
+}
+
 /// Kills the web server without warning, and keeps Kubernetes from replacing it.
 fn kill_application(node: &Node) {
     node.run("pkill -KILL -f '^/busybox httpd'; kubectl -n shop scale deployment/cart --replicas=0");
@@ -148,11 +156,11 @@ fn check_next_address(curl: Client<'_>, killed: Duration) {
     assert!(requests.last().is_some_and(|request| request.is_served_by("berlin")), "{requests:#?}");
 }
 
-/// Deletes the conntrack entries of connections that got no reply. For two minutes, each would send a new connection with the
-/// same source port to the killed pod, whatever Signpost has answered.
-fn forget_unanswered_connections(node: &Node) {
-    // conntrack fails if there is no such entry.
-    println!("{}", node.run("conntrack --delete --proto tcp --orig-port-dst 80 --state SYN_SENT 2>&1 || true"));
+/// Deletes the conntrack entries of the connections to a killed pod. For two minutes, each unanswered one would send a new
+/// connection with the same source port to that pod, whatever Signpost has answered.
+fn forget_connections(node: &Node, pod_address: &str) {
+    // Closed connections have entries too, so conntrack finds some and succeeds.
+    node.run(&format!("conntrack --delete --proto tcp --reply-src {pod_address}"));
 }
 
 /// Installs the same program under another tag, and waits until all old pods have ended.
