@@ -21,13 +21,13 @@ use signpost::net::datagram::AnswerHandler;
 use signpost::net::udp::{self, Batch, Handler, WaitMode};
 use signpost_core::dns::wire::MAX_UDP_PAYLOAD;
 use signpost_core::dns::wire::batch::DatagramBatch;
-use signpost_core::load::Shedding;
+use signpost_core::load::LoadMoves;
 use signpost_core::location::GeoLocation;
-use signpost_core::model::{ClusterId, FederatedService, ListenerPolicy, Region, View, ViewRule};
+use signpost_core::model::{FederatedService, ListenerPolicy, Region, View, ViewRule};
 use signpost_core::random::Random;
 use signpost_core::settings::AnswerMode;
 use signpost_core::table::{GeoMap, RuntimeOverrides};
-use signpost_core::test_support::{TestServer, cluster, config, key, load_balancer, zone};
+use signpost_core::test_support::{TestServer, cluster, config, half_of_first_cluster, key, load_balancer, zone};
 use signpost_testkit::bench::client_networks;
 use signpost_testkit::bench::queries::{self, CLUSTERS, Mix, SERVICES, ZONE};
 
@@ -36,8 +36,6 @@ const BATCH: usize = 32;
 const RECEIVE_BUFFER: u32 = 1 << 20;
 /// Client networks with a known location.
 const NETWORKS: u32 = 500_000;
-/// Fraction of the answers that the loaded cluster sheds, in 255ths.
-const HALF_OF_ANSWERS: u8 = 128;
 /// Number of measured batches.
 const BATCHES: usize = 16_000;
 /// Number of measured batches with `--quick`.
@@ -101,11 +99,8 @@ fn start_server(scenario: Scenario) -> TestServer {
             .map(|network| (network.prefix.parse().expect("the prefix is valid"), location(network.region)));
         server.publisher.set_geo_map(GeoMap::new(&server.config, networks.collect(), Vec::new()));
     }
-    let shedding = |cluster: ClusterId| Shedding {
-        fraction: if scenario.loaded && cluster == ClusterId(0) { HALF_OF_ANSWERS } else { 0 },
-        overloaded: false,
-    };
-    let overrides = RuntimeOverrides { shedding: &shedding, ..RuntimeOverrides::NONE };
+    let moves = if scenario.loaded { half_of_first_cluster() } else { LoadMoves::default() };
+    let overrides = RuntimeOverrides { moves: &moves, ..RuntimeOverrides::NONE };
     for number in 0..SERVICES {
         let [.., high, low] = number.to_be_bytes();
         let own = Ipv4Addr::new(10, 96, high, low).to_string();

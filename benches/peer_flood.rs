@@ -41,12 +41,13 @@ type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 /// Title, and a function that returns the line with a number.
 type Flood = (&'static str, fn(u32) -> Value);
 
-const FLOODS: [Flood; 13] = [
+const FLOODS: [Flood; 14] = [
     ("Services", |n| service(&format!("s{n}"), &addresses(n, 1))),
     ("Services, 100 addresses", |n| service(&format!("s{n}"), &addresses(n, 100))),
     ("EndpointSlices, 1,000 pods", slice),
     ("Namespaces, 128 long labels", namespace),
     ("ServiceLoads", load),
+    ("autoscalers", autoscaler),
     ("Gateways, 64 listeners", |n| gateway(&format!("g{n}"), &addresses(n, 1), 64)),
     ("routes", |n| route(n, "small", 1, json!({}), None)),
     ("routes, 256 names", |n| route(n, "small", 256, json!({}), None)),
@@ -246,6 +247,14 @@ fn namespace(number: u32) -> Value {
     let name = format!("n{number}");
     let labels = Value::from_iter((0..128).map(|n| (format!("{n:063}"), "a".repeat(63))));
     put("namespace", "", &name, json!({"namespace": {"name": name, "labels": labels}}))
+}
+
+fn autoscaler(number: u32) -> Value {
+    let name = format!("s{number}");
+    let autoscaler = json!({
+        "namespace": "team", "name": name, "target": name, "isActive": true, "replicas": 1, "maxReplicas": 1, "cpuLoad": 200,
+    });
+    put("horizontalpodautoscaler", "team", &name, json!({"autoscaler": autoscaler}))
 }
 
 fn load(number: u32) -> Value {

@@ -1,4 +1,4 @@
-# Example: a Service in three clusters, read from manifests. It needs neither a cluster nor root privileges.
+# Example: two Services in three clusters, read from manifests. It needs neither a cluster nor root privileges.
 #
 #   signpost serve --config config/demo.yaml
 #

@@ -1,14 +1,11 @@
 #!/bin/sh
 # Publishes the load of one Service as a ServiceLoad (config/crds/). The load is valid for a minute. Run this
 # script about every 20 s.
-# usage: config/publish-load.sh CONTEXT NAMESPACE SERVICE hpa [NAME]
-#            Load from a HorizontalPodAutoscaler, by default the one with the Service's name. A load of 1
-#            means that maxReplicas pods run at the target utilization.
-#        config/publish-load.sh CONTEXT NAMESPACE SERVICE prometheus URL QUERY
+# usage: config/publish-load.sh CONTEXT NAMESPACE SERVICE prometheus URL QUERY
 #            Load from a Prometheus query with one result from 0 to 1. Higher results count as 1.
 set -eu
 usage() {
-    sed -n 's/^# usage: /usage: /p; s/^#        config/       config/p' "$0" >&2
+    sed -n 's/^# usage: /usage: /p' "$0" >&2
     exit 2
 }
 # With an empty CONTEXT, kubectl would write to the current context.
@@ -19,14 +16,6 @@ kubectl() {
     command kubectl --context "$context" --namespace "$namespace" "$@"
 }
 case $source in
-hpa)
-    name=${1:-$service}
-    status='{.status.currentReplicas} {.spec.maxReplicas}'
-    metric='{.status.currentMetrics[0].resource.current.averageUtilization} {.spec.metrics[0].resource.target.averageUtilization}'
-    load=$(kubectl get hpa "$name" -o "jsonpath=$status $metric" |
-        awk 'NF == 4 && $2 > 0 && $4 > 0 { load = $1 * $3 / ($2 * $4); print load < 1 ? load : 1 }')
-    problem="hpa $namespace/$name has no utilization yet"
-    ;;
 prometheus)
     [ $# -eq 2 ] || usage
     # {"status":"success","data":{"resultType":"vector","result":[{"metric":{},"value":[1435781451.781,"0.42"]}]}}

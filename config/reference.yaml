@@ -114,6 +114,9 @@ zones:
     # true: listeners with TLS and the appProtocol of Services result in HTTPS and SVCB records (RFC 9460). Not
     # possible with the schema static. Default: true.
     httpsRecords: true
+    # true: if the HorizontalPodAutoscaler of a Service shows an overload, clients move to clusters whose autoscalers
+    # show room. If this is false in all zones, autoscalers are not read. Default: true.
+    autoscalers: true
     # Domain in which ACME clients write their DNS challenges, for example acme.example.net. For each NAME in the
     # zone, _acme-challenge.NAME is then a CNAME record for NAME.acme.example.net. Default: none.
     acmeChallenges: null

@@ -31,9 +31,9 @@ use crate::history::History;
 use crate::metrics::{AdminRefusal, Metrics};
 use crate::report::ReportSources;
 use crate::report::directives::{ClusterDirectives, DirectivesRequest};
-use crate::report::drain_impact::DrainImpact;
 use crate::report::dump::{self, DumpError, DumpRequest};
 use crate::report::explain::{ExplainRequest, explain};
+use crate::report::forecast::{Forecast, ForecastRequest};
 use crate::report::history::{HistoryReport, HistoryRequest};
 use crate::report::outline::outline;
 use crate::report::rate_limit::LimitReports;
@@ -112,7 +112,7 @@ impl ServerReadiness {
 /// this time, because its connection has a time limit.
 const DUMP_RETRY_TIME: &str = "10";
 const NOT_FOUND: &str = "not found: try /, /metrics, /livez, /readyz, /status, /services, /history, /reloads, \
-    /traffic, /snapshots, /directives?cluster=CLUSTER, /explain?name=NAME or /dump?zone=ZONE\n";
+    /traffic, /snapshots, /directives?cluster=CLUSTER, /forecast?without=CLUSTER, /explain?name=NAME or /dump?zone=ZONE\n";
 
 /// Data sources of the request handlers.
 #[derive(Clone)]
@@ -150,7 +150,7 @@ fn router(state: AdminState, main: Handle) -> Router {
         .route("/dump", get(show_dump))
         .route("/status", get(show_status))
         .route("/directives", get(show_directives))
-        .route("/drain-impact", get(show_drain_impact))
+        .route("/forecast", get(show_forecast))
         .route("/services", get(show_services))
         .route("/history", get(show_history))
         .route("/snapshots", get(snapshots::list))
@@ -258,8 +258,8 @@ async fn show_directives(State(state): State<AdminState>, request: Parameters<Di
     Ok(report(&state, &directives.await.unwrap_or_default()))
 }
 
-async fn show_drain_impact(State(state): State<AdminState>, request: Parameters<DirectivesRequest>) -> Reply {
-    Ok(report(&state, &DrainImpact::find(request?.0, &state.reports.inspector).await))
+async fn show_forecast(State(state): State<AdminState>, request: Parameters<ForecastRequest>) -> Reply {
+    Ok(report(&state, &Forecast::find(request?.0, &state.reports.inspector).await?))
 }
 
 async fn show_services(State(state): State<AdminState>, filter: Parameters<ServiceFilter>) -> Reply {

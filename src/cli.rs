@@ -160,6 +160,9 @@ enum Command {
     /// If the instances are pods, the checks run in one of them.
     Diagnose(findings::DiagnoseArgs),
     /// Show the status of the running server: clusters, health and directives.
+    ///
+    /// With --without, shows instead whether the other clusters could take over: the names that would have no working cluster,
+    /// and those that need more CPU than the maxima of the other autoscalers leave. Exits with 1 if there is such a name.
     Status {
         #[command(flatten)]
         server: ServerArgs,
@@ -168,6 +171,9 @@ enum Command {
         /// Refresh every 2 s.
         #[arg(long)]
         watch: bool,
+        /// Forecast the loss of this cluster. Repeat the option for several clusters.
+        #[arg(long, value_name = "CLUSTER", value_delimiter = ',', conflicts_with = "watch")]
+        without: Vec<String>,
     },
     /// Show when clusters stopped and resumed serving names, and why.
     ///
@@ -186,7 +192,7 @@ enum Command {
     /// Export all records of a zone, as one client would see them, in zone file format.
     ///
     /// Queries the running server over its admin address. With --offline, reads the configuration and the
-    /// manifests. If answers vary (load shedding, answer mode `single`), the file contains one of them. A name
+    /// manifests. If answers vary (overloads, answer mode `single`), the file contains one of them. A name
     /// without records gets a record of the private type TYPE65280, so that it exists.
     Dump {
         /// Name of the zone.
@@ -205,6 +211,7 @@ enum Command {
     ///
     /// A service that no other cluster has stays in the answers. The drain is stored as a ConfigMap in the
     /// cluster, where all instances read it. The command returns when the running server has changed its answers.
+    /// Like `status --without`, it warns if the other clusters have too little room.
     ///
     /// --from schedules the drain, and --over moves the traffic away gradually. Shortly before a scheduled drain and
     /// during a gradual one, answers have a TTL of 5 s.
@@ -402,7 +409,10 @@ fn run(command: Command) -> Result<ExitCode, String> {
         }
         Command::Reload { server, output } => output.text(&reload::run(&server.server()?)?),
         Command::Diagnose(arguments) => return findings::run(&arguments),
-        Command::Status { server, output, watch } => {
+        Command::Status { server, output, without, .. } if !without.is_empty() => {
+            return status::forecast(&server.server(None)?, &output, &without);
+        }
+        Command::Status { server, output, watch, .. } => {
             return Ok(status::run(&server.server(None)?, output.format, watch));
         }
         Command::History { name, since, server, output } => {

@@ -1,4 +1,4 @@
-//! History of failovers and recoveries, which outlives the process.
+//! History of failovers, overloads and recoveries, which outlives the process.
 //!
 //! The driver adds events to a list in memory. [`HistoryWriter`] merges this list with its copies in the state directory
 //! and in the instance's own cluster, and creates Kubernetes Events.

@@ -12,6 +12,7 @@
 //! | `stream` | order of lists, changes, ballots and heartbeats for one reader |
 //! | `server` | connections, their keys and their limits |
 
+mod autoscalers;
 mod copy;
 mod progress;
 mod server;

@@ -5,10 +5,11 @@
 
 mod client;
 pub mod directives;
-pub mod drain_impact;
 pub mod dump;
 pub mod explain;
+pub mod forecast;
 pub mod history;
+pub mod load;
 mod message;
 pub mod names;
 pub mod notes;

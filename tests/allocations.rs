@@ -19,7 +19,7 @@ use signpost::net::udp;
 use signpost_core::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
 use signpost_core::dns::dnssec::Algorithm;
 use signpost_core::dns::wire::LOCAL_PROXY_HEADER;
-use signpost_core::load::Shedding;
+use signpost_core::load::LoadMoves;
 use signpost_core::model::{
     Alpn, ClusterAddress, ClusterBackend, ClusterId, FederatedKey, FederatedService, HTTPS_PORT, Health, HostName,
     HostOrigin, Region, ServiceBinding, View, ViewRule,
@@ -95,13 +95,11 @@ fn test_server() -> TestServer {
     let wide = (0..19).map(|c| load_balancer(c, "10.0.0.1", &[&format!("104.0.{c}.1"), &format!("2600::{c}")]));
     server.publish(key("ns", "wide"), wide.collect());
     server.publish(key("ns", "svc"), backends(0));
-    // Uniform services use the fast path. Locations and load affect their answers.
+    // Uniform services use the fast path, unless load moves their clients.
     let plain = |c: u16| load_balancer(c, "10.0.0.1", &[&format!("104.2.{c}.1")]);
-    for (name, shed) in [("plain", 0), ("busy", 128)] {
+    for (name, moves) in [("plain", LoadMoves::default()), ("busy", half_of_first_cluster())] {
         let service = FederatedService::new(key("ns", name), (0..3).map(plain).collect());
-        let shedding =
-            |cluster: ClusterId| Shedding { fraction: if cluster.0 == 2 { shed } else { 0 }, overloaded: false };
-        let overrides = RuntimeOverrides { shedding: &shedding, ..RuntimeOverrides::NONE };
+        let overrides = RuntimeOverrides { moves: &moves, ..RuntimeOverrides::NONE };
         server.publisher.publish_with(&service.key, Some(&service), &overrides);
     }
     server.publish(key("ns", "db"), vec![headless(0, &[("db-0", &["10.9.0.1"]), ("db-1", &["10.9.0.2"])])]);
@@ -235,8 +233,7 @@ fn answers_allocate_nothing() {
                 let service = FederatedService::new(key("churn", &format!("s{}", n / 2)), backends(n));
                 publisher.publish(&service.key, (n % 2 == 0).then_some(&service));
                 // Load and reachability of whole clusters change.
-                let shedding = Shedding { fraction: if n % 3 == 0 { 100 } else { 0 }, overloaded: n % 5 == 0 };
-                publisher.set_cluster_shedding(ClusterId(0), shedding);
+                publisher.set_cluster_moves(&if n % 3 == 0 { half_of_first_cluster() } else { LoadMoves::default() });
                 publisher.set_unresponsive(ClusterId(1), n % 2 == 0);
                 // A cluster loses most of its services.
                 publisher.set_surviving_services(ClusterId(1), (n % 4 == 0).then(Vec::new));

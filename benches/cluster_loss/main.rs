@@ -31,7 +31,7 @@ use signpost_core::answer::Responder;
 use signpost_core::dns::zonefile;
 use signpost_core::index::{Object, ObjectKind, Update};
 use signpost_core::memory;
-use signpost_core::model::{ClusterId, Load, LoadReport};
+use signpost_core::model::{ClusterId, LoadReport, Utilization};
 use signpost_core::pacing::yield_if_due;
 use signpost_core::random::Random;
 use signpost_core::settings::{ClusterSource, Listener};
@@ -261,8 +261,6 @@ impl TestDaemon {
         });
         let mut config = test_support::config(clusters.collect());
         config.listeners.truncate(1);
-        // The shed fraction changes once per TTL. With a long TTL, only the updates change answers.
-        config.zones[0].ttl = 86_400;
         config.limits.objects_per_cluster = federation.services;
         config.limits.udp_receive_buffer = 4 << 20;
         let listener = Listener { address: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), ..config.listeners[0].clone() };
@@ -323,12 +321,11 @@ impl TestDaemon {
         (0..self.federation.services).map(slice).collect()
     }
 
-    /// Returns the load object of a service without earlier load. Only the first load within a TTL changes
-    /// answers.
+    /// Returns a ServiceLoad that overloads a service. No other cluster publishes room, so the answers stay.
     fn full_load(&self, number: u32) -> Object {
         Object::Load(LoadReport {
             service: Some(self.federation.key(number % self.federation.services)),
-            load: Some(Load::FULL),
+            load: Some(Utilization::FULL),
             valid_for: Duration::from_secs(3600),
             fingerprint: 1,
         })

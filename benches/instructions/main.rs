@@ -27,7 +27,6 @@ use signpost::daemon::Offline;
 use signpost::metrics::Metrics;
 use signpost::net::rate_limit::RateLimiter;
 use signpost_core::answer::{Client, RcodeClass, Responder, ResponseAction, Transport};
-use signpost_core::load::Shedding;
 use signpost_core::location::GeoLocation;
 use signpost_core::model::{ClusterId, FederatedService, Health, Region, View, ViewRule};
 use signpost_core::random::Random;
@@ -58,7 +57,7 @@ const SERVICES: usize = 1_000;
 const RUNS: [usize; 2] = [10, 330];
 
 /// Kind whose services and clients have locations.
-const WITH_LOCATION: &str = "a-subnet-placed-loaded";
+const WITH_LOCATION: &str = "a-subnet-placed";
 const REGIONS: [&str; 3] = ["us-east-1", "eu-west-1", "ap-northeast-1"];
 
 /// Name in the budget, query for service `n`, view, and expected response code.
@@ -80,14 +79,13 @@ const KINDS: &[Kind] = &[
         View::External,
         RcodeClass::NoError,
     ),
-    // One cluster sheds half of its answers. The external view has all clusters in one band, the internal
+    // One cluster passes half of its answers on, which only the full path can do. The external view has all clusters in one band, the internal
     // view has this cluster in a separate band.
     ("a-loaded", |n| parse_query(&format!("l{n}.ns A")), View::External, RcodeClass::NoError),
     ("a-loaded-internal", |n| parse_query(&format!("l{n}.ns A")), View::Internal(ClusterId(0)), RcodeClass::NoError),
     // One cluster is not ready.
     ("a-general", |n| parse_query(&format!("g{n}.ns A")), View::External, RcodeClass::NoError),
-    // The client subnet belongs to one of three regions, in which the clusters are located. One cluster sheds
-    // half of its answers.
+    // The client subnet belongs to one of three regions, in which the clusters are located.
     (
         WITH_LOCATION,
         |n| parse_query(&format!("p{n}.ns A")).edns(1232).option(8, &subnet(n)),
@@ -155,16 +153,12 @@ fn start_server(with_location: bool) -> TestServer {
     for n in 0..SERVICES {
         let ingress = |c: u16| format!("104.{c}.{}.{}", n / 250, n % 250 + 1);
         let mut backends: Vec<_> = (0..3).map(|c| load_balancer(c, "10.0.0.1", &[&ingress(c)])).collect();
-        for prefix in ["s", "o", "w"] {
+        for prefix in ["s", "o", "w", "p"] {
             server.publish(key("ns", &format!("{prefix}{n}")), backends.clone());
         }
         let loaded = FederatedService::new(key("ns", &format!("l{n}")), backends.clone());
-        let shedding =
-            |cluster: ClusterId| Shedding { fraction: if cluster.0 == 0 { 128 } else { 0 }, overloaded: false };
-        let overrides = RuntimeOverrides { shedding: &shedding, ..RuntimeOverrides::NONE };
+        let overrides = RuntimeOverrides { moves: &test_support::half_of_first_cluster(), ..RuntimeOverrides::NONE };
         server.publisher.publish_with(&loaded.key, Some(&loaded), &overrides);
-        let with_location = FederatedService { key: key("ns", &format!("p{n}")), ..loaded };
-        server.publisher.publish_with(&with_location.key, Some(&with_location), &overrides);
         backends[2].ready = false;
         server.publish(key("ns", &format!("g{n}")), backends);
     }

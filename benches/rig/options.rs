@@ -35,7 +35,7 @@ pub const HELP: &str = "Options:
   --baseline FILE      also measures another build of Signpost, to show the effect of a change
   --places N           number of client networks with a known location; default 0. Signpost orders its answers by
                        distance, gdnsd returns the nearest cluster only, the other servers ignore locations
-  --load               one cluster is loaded, so that Signpost sheds part of its answers
+  --load               one cluster is loaded, so that Signpost moves part of its answers
   --write FILE         also writes the tables to a file, as Markdown
   --dnsperf            repeats the measurement with dnsperf at a fixed rate
   --dnsperf-rate N     queries per second of dnsperf; default 50000

@@ -1,4 +1,4 @@
-# Load of the Service with the same namespace and name in this cluster. docs/traffic.md explains the effect.
+# Load of the Service with the same namespace and name in this cluster. docs/capacity.md explains the effect.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

@@ -212,6 +212,34 @@ tests:
             exp_annotations:
               summary: ci/preview has no working cluster for some or all of its clients.
               runbook: docs/operations.md#signpostnamedown
+  - name: overloads that nobody takes, that another cluster takes, and slight ones
+    interval: 1m
+    input_series:
+      - {series: 'signpost_overload_offered_ratio{instance="a", cluster="berlin", name="shop/cart"}', values: 0.5x31}
+      - {series: 'signpost_overload_taken_ratio{instance="a", cluster="berlin", name="shop/cart"}', values: 0x31}
+      - {series: 'signpost_overload_offered_ratio{instance="a", cluster="berlin", name="shop/web"}', values: 0.5x31}
+      - {series: 'signpost_overload_taken_ratio{instance="a", cluster="berlin", name="shop/web"}', values: 0.25x31}
+      - {series: 'signpost_overload_offered_ratio{instance="a", cluster="berlin", name="shop/blog"}', values: 0.05x31}
+      - {series: 'signpost_overload_taken_ratio{instance="a", cluster="berlin", name="shop/blog"}', values: 0x31}
+      - {series: 'signpost_overload_offered_ratio{instance="a", cluster="berlin", name="shop/wiki"}', values: 0.05x31}
+      - {series: 'signpost_overload_taken_ratio{instance="a", cluster="berlin", name="shop/wiki"}', values: 0.05x31}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: SignpostOverloadedWithoutRoom, exp_alerts: []}
+      - eval_time: 10m
+        alertname: SignpostOverloadedWithoutRoom
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: berlin, name: shop/cart}
+            exp_annotations:
+              summary: berlin is overloaded for shop/cart, and no other cluster takes its clients.
+              runbook: docs/operations.md#signpostoverloadedwithoutroom
+      - {eval_time: 29m, alertname: SignpostPassingClientsOn, exp_alerts: []}
+      - eval_time: 30m
+        alertname: SignpostPassingClientsOn
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: berlin, name: shop/web}
+            exp_annotations:
+              summary: berlin is overloaded for shop/web, and passes 25% of its answers on.
+              runbook: docs/operations.md#signpostpassingclientson
   - name: names on their last cluster, and more names than series
     interval: 1m
     input_series:

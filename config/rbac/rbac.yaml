@@ -62,6 +62,10 @@ rules:
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [list, watch]
+  # The status of an autoscaler shows whether its Service is overloaded, or has room.
+  - apiGroups: [autoscaling]
+    resources: [horizontalpodautoscalers]
+    verbs: [list, watch]
   - apiGroups: [signpost.dev]
     resources: [serviceloads, clusterloads]
     verbs: [list, watch]

@@ -77,6 +77,9 @@ impl Server {
             None => self.get_from_address(&runtime, &target)?,
         };
         let body = String::from_utf8(body).map_err(invalid_response)?;
+        if status == StatusCode::NOT_FOUND {
+            return Err(format!("{self} does not know {path}: it may run another version"));
+        }
         if status.is_success() { Ok(body) } else { Err(body.trim().to_owned()) }
     }
 

@@ -4,8 +4,9 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use super::{OutputFormat, print_result};
+use super::{EXIT_FAILURE, Output, OutputFormat, print_result};
 use crate::admin::client::Server;
+use crate::report::forecast::{Forecast, ForecastRequest};
 use crate::report::status::ServerStatus;
 
 /// Time between two refreshes with `--watch`.
@@ -31,4 +32,11 @@ pub fn run(server: &Server, output: OutputFormat, watch: bool) -> ExitCode {
         }
         std::thread::sleep(REFRESH_INTERVAL);
     }
+}
+
+/// Prints the forecast for the loss of the clusters in `without`. It fails if a name would have no cluster or too little room.
+pub fn forecast(server: &Server, output: &Output, without: &[String]) -> Result<ExitCode, String> {
+    let forecast: Forecast = server.json("/forecast", ForecastRequest { without: without.join(","), service: None })?;
+    let code = print_result(output.text(&forecast));
+    Ok(if forecast.has_failures() { ExitCode::from(EXIT_FAILURE) } else { code })
 }

@@ -130,6 +130,7 @@ fn read_secrets(at: &Key<'_>, source: ClusterSource) -> ClusterSecrets {
         directive_namespace: None,
         mcs: false,
         hosts: false,
+        autoscalers: false,
         listed: false,
     }
 }

@@ -309,6 +309,9 @@ impl Driver {
         for (cluster, config) in self.control.config().clone().clusters_with_ids() {
             if config.source.peer().is_some() {
                 self.handle(Event::HeldReadiness(cluster, self.source(cluster).held_by_peer.load(Relaxed)));
+                if let Some(age) = self.source(cluster).autoscaler_status_age() {
+                    self.handle(Event::AutoscalerStatusAge(cluster, age));
+                }
             }
             self.handle(Event::Contact(cluster, self.source(cluster).last_contact()));
         }
@@ -374,7 +377,7 @@ impl Driver {
 
     /// Restores a cluster from the snapshot of an earlier process. The current configuration must allow all of its content.
     fn restore(&mut self, cluster: ClusterId, snapshot: ClusterSnapshot) {
-        let ClusterSnapshot { header, hostnames, objects, overdue, health, waits } = snapshot;
+        let ClusterSnapshot { header, hostnames, objects, overdue, health, waits, loads } = snapshot;
         self.source(cluster).restore_sync_point(header.sync_point());
         // As in a reload, another address may lead to a rebuilt cluster.
         if let (Some(saved), Some(link)) = (&header.peer_address, self.control.config().cluster(cluster).source.peer())
@@ -390,6 +393,7 @@ impl Driver {
             overdue,
             health,
             waits,
+            loads,
         };
         self.restore_objects(cluster, restored);
         self.hand_over_objects(cluster);

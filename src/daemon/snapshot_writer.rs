@@ -13,7 +13,7 @@ use futures::future::{FutureExt, OptionFuture};
 use jiff::Timestamp;
 use signpost_core::index::{Object, ObjectKey, ObjectKind};
 use signpost_core::metrics::Scrape;
-use signpost_core::model::{ClusterId, Label, ServiceKey};
+use signpost_core::model::{Autoscaler, ClusterId, Label, ServiceKey};
 use signpost_core::settings::Config;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -99,8 +99,10 @@ impl DirtyClusters {
 /// Header and first lines of a cluster's snapshot file, and the list of what remains to be written in later steps.
 pub struct SnapshotStart {
     pub head: SnapshotHeader,
-    /// JSON lines of the snapshot file for everything except services, routes and gateways.
+    /// JSON lines of the snapshot file for everything except autoscalers, services, routes and gateways.
     pub lines: Vec<u8>,
+    /// Autoscalers, which the snapshot task encodes itself, because there can be many.
+    pub autoscalers: Vec<Autoscaler>,
     /// Services that later steps append to the snapshot file, a limited number at a time.
     pub services: Vec<ServiceKey>,
     /// Kinds of routes and gateways whose objects are appended to the snapshot file after the services.
@@ -135,10 +137,12 @@ fn snapshot_start(state: &Inspector<'_>, cluster: ClusterId) -> Option<SnapshotS
         snapshot::write_health(&mut lines, health.save(&head.cluster));
     }
     snapshot::write_waits(&mut lines, state.control.saved_waits(cluster));
+    snapshot::write_loads(&mut lines, state.control.saved_loads(cluster, state.now));
+    let autoscalers = state.control.loads().autoscalers(cluster).cloned().collect();
 
     let mut host_kinds = config.cluster(cluster).kinds();
     host_kinds.retain(|kind| kind.is_for_hosts());
-    Some(SnapshotStart { head, lines, services: state.control.index().stored_keys(cluster), host_kinds })
+    Some(SnapshotStart { head, lines, autoscalers, services: state.control.index().stored_keys(cluster), host_kinds })
 }
 
 /// Encodes the routes or gateways `keys` of a cluster as JSON lines for its snapshot file.
@@ -250,9 +254,16 @@ impl SnapshotWriter {
     async fn write(&self, cluster: ClusterId, start: SnapshotStart) -> io::Result<()> {
         let directory = self.directory.clone();
         let inspector = &self.inspector;
-        let SnapshotStart { head, lines, services, host_kinds } = start;
+        let SnapshotStart { head, lines, autoscalers, services, host_kinds } = start;
         let mut draft = run_blocking(move || SnapshotDraft::begin(&directory, &head)).await?;
         draft = append(draft, Some(lines)).await?;
+        for chunk in autoscalers.chunks(OBJECTS_PER_REQUEST) {
+            let mut lines = Vec::new();
+            for autoscaler in chunk {
+                snapshot::write_object(&mut lines, Object::Autoscaler(autoscaler.clone()));
+            }
+            draft = append(draft, Some(lines)).await?;
+        }
         for keys in services.chunks(OBJECTS_PER_REQUEST).map(<[_]>::to_vec) {
             let lines = inspector.inspect(move |state| snapshot_lines(state, cluster, &keys)).await;
             draft = append(draft, lines).await?;

@@ -210,7 +210,9 @@ async fn check_list_permission(api: &ApiClient, cluster: &ClusterConfig, kind: O
     let code = last_error.as_ref().and_then(ApiError::code).unwrap_or_default();
     let reason = last_error.map(|error| error.to_string()).unwrap_or_default();
     match (spec.requirement, code) {
-        (Requirement::Optional, 403 | 404) => Finding::passed(format!("{plural} are not available, which is optional")),
+        (Requirement::Optional, 403 | 404) | (Requirement::Feature, 404) => {
+            Finding::passed(format!("{plural} are not available, which is optional"))
+        }
         (Requirement::Hosts, 404) => {
             Finding::passed(format!("{plural} are not installed, which is optional: they provide no host names"))
         }
@@ -220,9 +222,9 @@ async fn check_list_permission(api: &ApiClient, cluster: &ClusterConfig, kind: O
         (Requirement::Configured { api }, 404) => Finding::warned(format!(
             "{plural} are not installed ({reason}), but the configuration needs them: install {api}"
         )),
-        (Requirement::Directives, 403 | 404) => Finding::warned(format!(
-            "no permission to list {plural}{scope} ({reason}): directives in this cluster have no effect; apply \
-             config/rbac"
+        (Requirement::Feature, 403) => Finding::warned(format!(
+            "no permission to list {plural}{scope} ({reason}): {} in this cluster have no effect; apply config/rbac",
+            kind.plural()
         )),
         (Requirement::Votes, 403 | 404) => Finding::warned(format!(
             "no permission to list {plural}{scope} ({reason}): the cluster's health votes are stored in them \

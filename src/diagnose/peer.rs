@@ -40,7 +40,7 @@ async fn read(client: &PeerClient) -> Result<(Option<String>, f64), Box<dyn std:
         for line in stream.next_block().await?.split_inclusive(|octet| *octet == b'\n') {
             match StreamLine::decode(line)? {
                 Some(StreamLine::Cluster(facts)) => uid = facts.uid.as_deref().map(signpost_kube::shorten),
-                Some(StreamLine::Heartbeat { contact_age_ms }) => return Ok((uid, contact_age_ms as f64 / 1e3)),
+                Some(StreamLine::Heartbeat { contact_age_ms, .. }) => return Ok((uid, contact_age_ms as f64 / 1e3)),
                 _ => {}
             }
         }

@@ -6,9 +6,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use serde::de::DeserializeOwned;
 use signpost_core::directives::MAX_DIRECTIVES_PER_CLUSTER;
-use signpost_core::model::{FederatedKey, count_of};
+use signpost_core::model::FederatedKey;
 use signpost_core::settings::{ClusterConfig, Config};
 
 use super::clocks::describe_wrong_clocks;
@@ -16,7 +15,7 @@ use super::failure::describe_rollout;
 use super::target::nearest_names;
 use crate::admin::client::Server;
 use crate::report::directives::{ClusterDirectives, DirectiveStatus, DirectivesRequest};
-use crate::report::drain_impact::DrainImpact;
+use crate::report::forecast::{Forecast, ForecastRequest};
 use crate::source::directive::{DirectiveData, read, start};
 use crate::source::directive_namespace;
 
@@ -34,31 +33,30 @@ pub struct Confirmation<'c> {
 impl Confirmation<'_> {
     /// Asks the running server for the cluster's directives (overrides such as drains) and the target service's state.
     pub fn ask(&self) -> Result<ClusterDirectives, String> {
-        self.request("/directives")
-    }
-
-    fn request<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
         let cluster = self.cluster.name.to_string();
         let service = self.service.map(ToString::to_string);
-        self.server.json(path, DirectivesRequest { cluster, service })
+        self.server.json("/directives", DirectivesRequest { cluster, service })
     }
 
-    /// Warns if a drain would leave names without a working cluster. On a terminal, it then asks whether to go on, unless
-    /// the drain `is_confirmed`. A script goes on, because such names keep their addresses or get their maintenance page.
+    /// Warns if a drain would leave names without a working cluster or without room. For the former, it asks on a terminal
+    /// whether to go on, unless the drain `is_confirmed`. A script goes on, because such names keep their addresses or get
+    /// their maintenance page.
     pub fn check_impact(&self, is_confirmed: bool) -> Result<(), String> {
-        let DrainImpact { count, names } = self.request("/drain-impact")?;
-        if count == 0 {
-            return Ok(());
-        }
-        let more = if count > names.len() { format!(" and {} more", count - names.len()) } else { String::new() };
         let cluster = &self.cluster.name;
-        let count = count_of(count, "name");
-        let names = names.join(", ");
-        eprintln!("warning: {cluster} is the last working cluster of {count}: {names}{more}");
-        if is_confirmed || !stdin().is_terminal() {
+        let request = ForecastRequest { without: cluster.to_string(), service: self.service.map(ToString::to_string) };
+        let forecast: Forecast = match self.server.json("/forecast", request) {
+            Ok(forecast) => forecast,
+            // A drain may be urgent, so the lack of a forecast must not prevent it.
+            Err(error) => {
+                eprintln!("warning: cannot tell whether other clusters can take over: {error}");
+                return Ok(());
+            }
+        };
+        eprint!("{}", forecast.warnings());
+        if forecast.no_cluster.count == 0 || is_confirmed || !stdin().is_terminal() {
             return Ok(());
         }
-        eprint!("Their clients stay in {cluster}, or get the maintenance page if there is one. Drain anyway? [y/N] ");
+        eprint!("Clients without another cluster stay in {cluster}, or get the maintenance page. Drain anyway? [y/N] ");
         let mut reply = String::new();
         stdin().read_line(&mut reply).map_err(|error| format!("cannot read the reply: {error}"))?;
         match reply.trim().to_ascii_lowercase().as_str() {

@@ -15,7 +15,9 @@
 //! {"directive":{...},"key":{...}}
 //! {"health":[{"address":"192.0.2.1:80",...},...]}
 //! {"waits":[{"name":"shop/cart","ends":"2026-11-29T05:10:00Z"},...]}
-//! {"end":{"lines":11,"sha256":"..."}}
+//! {"autoscaler":{...}}
+//! {"loads":{"services":[["shop/cart",{"passes":2125,...}]],...}}
+//! {"end":{"lines":13,"sha256":"..."}}
 //! ```
 //!
 //! The last line has the checksum of all lines before it. Peers send their objects in the same form, and also have lines with
@@ -38,11 +40,12 @@ use serde::{Deserialize, Serialize};
 use signpost_core::control::ResolvedHostnames;
 use signpost_core::health::{SavedHealth, SavedWait};
 use signpost_core::index::{Object, ObjectKey, ObjectKind, ServiceObjects};
+use signpost_core::load::SavedLoads;
 use signpost_core::model::directive::Directive;
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::model::{
-    ClusterPlace, EndpointSlice, Gateway, Label, LoadReport, Namespace, Route, Service, ServiceExport, ServiceImport,
-    ServiceKey,
+    Autoscaler, ClusterPlace, EndpointSlice, Gateway, Label, LoadReport, Namespace, Route, Service, ServiceExport,
+    ServiceImport, ServiceKey,
 };
 use signpost_core::settings::ClusterConfig;
 use signpost_core::settings::ClusterScope;
@@ -107,6 +110,7 @@ pub struct ClusterSnapshot {
     pub overdue: Vec<ServiceKey>,
     pub health: Vec<SavedHealth>,
     pub waits: Vec<SavedWait>,
+    pub loads: SavedLoads,
 }
 
 /// Reason why a snapshot cannot be used. Each message is worded to be printed after the file's name.
@@ -161,6 +165,8 @@ pub struct SnapshotLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     load: Option<LoadReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    autoscaler: Option<Autoscaler>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     acme: Option<BTreeMap<String, String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<ObjectKey>,
@@ -168,6 +174,8 @@ pub struct SnapshotLine {
     health: Vec<SavedHealth>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waits: Vec<SavedWait>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    loads: Option<SavedLoads>,
     #[serde(skip_serializing_if = "Option::is_none")]
     end: Option<SnapshotTrailer>,
 }
@@ -238,6 +246,7 @@ impl SnapshotLine {
             Object::Gateway(gateway) => line.gateway = Some(gateway),
             Object::Namespace(namespace) => line.namespace = Some(namespace),
             Object::Load(load) => line.load = Some(load),
+            Object::Autoscaler(autoscaler) => line.autoscaler = Some(autoscaler),
             Object::Directive(key, directive) => {
                 line.key = Some(key);
                 line.directive = Some(directive);
@@ -276,6 +285,7 @@ impl SnapshotLine {
             .or_else(|| self.gateway.map(Object::Gateway))
             .or_else(|| self.namespace.map(Object::Namespace))
             .or_else(|| self.load.map(Object::Load))
+            .or_else(|| self.autoscaler.map(Object::Autoscaler))
     }
 }
 
@@ -318,6 +328,13 @@ pub fn write_health(out: &mut Vec<u8>, health: Vec<SavedHealth>) {
 pub fn write_waits(out: &mut Vec<u8>, waits: Vec<SavedWait>) {
     if !waits.is_empty() {
         push_line(out, &SnapshotLine { waits, ..SnapshotLine::default() });
+    }
+}
+
+/// Appends a line with the shares of answers that the cluster passes on and the age of its autoscalers, unless it is empty.
+pub fn write_loads(out: &mut Vec<u8>, loads: SavedLoads) {
+    if !loads.is_empty() {
+        push_line(out, &SnapshotLine { loads: Some(loads), ..SnapshotLine::default() });
     }
 }
 
@@ -405,6 +422,7 @@ fn read_from(mut file: impl BufRead, cluster: &Label) -> Result<ClusterSnapshot,
         overdue: Vec::new(),
         health: Vec::new(),
         waits: Vec::new(),
+        loads: SavedLoads::default(),
     };
 
     let mut digest = Context::new(&SHA256);
@@ -464,6 +482,9 @@ impl ClusterSnapshot {
         self.hostnames.extend(std::mem::take(&mut line.hostnames));
         self.health.append(&mut line.health);
         self.waits.append(&mut line.waits);
+        if let Some(loads) = line.loads.take() {
+            self.loads = loads;
+        }
         if line.overdue
             && let Some(service) = &line.service
         {

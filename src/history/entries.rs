@@ -9,7 +9,9 @@ use signpost_core::model::FederatedKey;
 
 /// Approximate size limit of the stored text. A ConfigMap holds 1 MiB, and etcd keeps each version for some minutes.
 pub const MAX_BYTES: usize = 256 * 1024;
-/// Longest time between the reports of two instances about one change. Their probes and clocks differ.
+/// Part of [`MAX_BYTES`] that overloads may fill. They can be frequent, and must not displace the failovers.
+const MAX_OVERLOAD_BYTES: usize = MAX_BYTES / 4;
+/// Longest time between the reports of two instances about one change. Their probes, steps of load and clocks differ.
 const MAX_REPORT_DISTANCE: SignedDuration = SignedDuration::from_secs(60);
 
 /// Entries in the order of their times. The oldest are removed beyond [`MAX_BYTES`].
@@ -62,8 +64,15 @@ impl HistoryEntries {
         self.0.partition_point(|entry| entry.event.time <= time)
     }
 
-    /// Keeps the newest entries that fit into [`MAX_BYTES`].
+    /// Keeps the newest entries that fit into [`MAX_OVERLOAD_BYTES`] and [`MAX_BYTES`].
     fn remove_excess(&mut self) {
+        let mut overload_bytes: usize = self.0.iter().map(HistoryEntry::overload_size).sum();
+        self.0.retain(|entry| {
+            let is_excess = entry.event.overload.is_some() && overload_bytes > MAX_OVERLOAD_BYTES;
+            overload_bytes -= entry.overload_size();
+            !is_excess
+        });
+
         let mut bytes = 0;
         for position in (0..self.0.len()).rev() {
             bytes += self.0[position].size();
@@ -106,9 +115,15 @@ impl HistoryEntries {
 }
 
 impl HistoryEntry {
+    /// Returns the size of an entry about an overload, and 0 for other entries.
+    fn overload_size(&self) -> usize {
+        if self.event.overload.is_some() { self.size() } else { 0 }
+    }
+
     /// Estimates the length of the entry's line without encoding it.
     fn size(&self) -> usize {
         const KEYS_AND_NUMBERS: usize = 330;
+        const OVERLOAD_KEYS: usize = 45;
         let TrafficEvent { cluster, cause, examples, probe_error, object, destinations, maintenance_page, .. } =
             &self.event;
         let names = examples.iter().map(|name| match name {
@@ -119,7 +134,9 @@ impl HistoryEntry {
         let texts = [cluster.as_str().len(), cause.len(), probe_error.as_ref().map_or(0, String::len)];
         // Each cluster of the list has quotes and a comma.
         let clusters = destinations.iter().chain(maintenance_page).map(|cluster| cluster.as_str().len() + 3);
-        KEYS_AND_NUMBERS + names.chain(object).chain(clusters).chain(texts).sum::<usize>()
+        let figures =
+            self.event.overload.iter().map(|figures| OVERLOAD_KEYS + figures.load.as_ref().map_or(0, String::len));
+        KEYS_AND_NUMBERS + names.chain(object).chain(clusters).chain(figures).chain(texts).sum::<usize>()
     }
 }
 
@@ -128,13 +145,18 @@ fn may_be_same_change(a: &TrafficEvent, b: &TrafficEvent) -> bool {
     a.time.duration_since(b.time).abs() <= MAX_REPORT_DISTANCE && !reverses(a, b)
 }
 
+/// Reports whether two events concern the same cluster, and both or neither of them an overload.
+fn has_same_topic(a: &TrafficEvent, b: &TrafficEvent) -> bool {
+    a.cluster == b.cluster && a.overload.is_some() == b.overload.is_some()
+}
+
 fn has_same_cause(a: &TrafficEvent, b: &TrafficEvent) -> bool {
-    a.cluster == b.cluster && a.is_recovery == b.is_recovery && a.cause == b.cause
+    has_same_topic(a, b) && a.is_recovery == b.is_recovery && a.cause == b.cause
 }
 
 /// Reports whether one event may undo the other.
 fn reverses(a: &TrafficEvent, b: &TrafficEvent) -> bool {
-    if a.cluster != b.cluster || a.is_recovery == b.is_recovery {
+    if !has_same_topic(a, b) || a.is_recovery == b.is_recovery {
         return false;
     }
     // An event that lists only examples may have any name.

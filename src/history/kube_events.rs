@@ -1,4 +1,4 @@
-//! Kubernetes Events, which show a failover in `kubectl describe` of the Gateway, route or Service.
+//! Kubernetes Events, which show a failover or an overload in `kubectl describe` of the Gateway, route or Service.
 
 use std::time::{Duration, Instant};
 
@@ -19,6 +19,8 @@ use crate::source::kube::collection;
 const EVENTS: Collection<'_> = Collection::new("v1", "Event", "events");
 /// Maximum number of Events of one instance within [`RATE_PERIOD`].
 const MAX_EVENTS: usize = 10;
+/// Number of Events within the period from which overloads get none, so that the rest remains for failovers.
+const MAX_EVENTS_FOR_OVERLOADS: usize = MAX_EVENTS / 2;
 const RATE_PERIOD: Duration = Duration::from_secs(300);
 /// Maximum length of a message. The API `events.k8s.io` allows 1024 bytes.
 const MAX_MESSAGE: usize = 1_000;
@@ -48,7 +50,8 @@ impl KubeEventWriter {
             .collect();
 
         for entry in new {
-            if !self.admit(Instant::now()) {
+            let limit = if entry.event.overload.is_some() { MAX_EVENTS_FOR_OVERLOADS } else { MAX_EVENTS };
+            if !self.admit(Instant::now(), limit) {
                 history.lock().omitted_kube_events += 1;
             } else if let Err(error) = create(api, &entry, own_namespace).await {
                 history.lock().omitted_kube_events += 1;
@@ -61,10 +64,10 @@ impl KubeEventWriter {
         }
     }
 
-    /// Counts an attempt if the rate limit permits it.
-    fn admit(&mut self, now: Instant) -> bool {
+    /// Counts an attempt if the period has fewer than `limit` others.
+    fn admit(&mut self, now: Instant, limit: usize) -> bool {
         self.attempts.retain(|at| now - *at < RATE_PERIOD);
-        let is_admitted = self.attempts.len() < MAX_EVENTS;
+        let is_admitted = self.attempts.len() < limit;
         if is_admitted {
             self.attempts.push(now);
         }
@@ -78,7 +81,12 @@ async fn create(api: &ApiClient, entry: &HistoryEntry, own_namespace: &str) -> R
     let mut candidates = event.object.as_ref().map(locations).unwrap_or_default();
     candidates.push((CONFIG_MAPS.in_namespace(own_namespace), CONFIG_MAP));
     let object = first_reference(api, &candidates).await?;
-    let (kind, reason) = if event.is_recovery { ("Normal", "TrafficRestored") } else { ("Warning", "TrafficRemoved") };
+    let (kind, reason) = match (&event.overload, event.is_recovery) {
+        (None, false) => ("Warning", "TrafficRemoved"),
+        (None, true) => ("Normal", "TrafficRestored"),
+        (Some(_), false) => ("Warning", "Overloaded"),
+        (Some(_), true) => ("Normal", "OverloadEnded"),
+    };
     let time = format!("{:.0}", event.time);
     let new = json!({
         "apiVersion": EVENTS.api_version,
@@ -129,7 +137,7 @@ mod tests {
     fn a_storm_gets_ten_events_in_each_period() {
         let mut writer = KubeEventWriter::default();
         let start = Instant::now();
-        let admitted = (0..600).filter(|second| writer.admit(start + Duration::from_secs(*second)));
+        let admitted = (0..600).filter(|second| writer.admit(start + Duration::from_secs(*second), MAX_EVENTS));
         assert_eq!(Vec::from_iter(admitted), Vec::from_iter((0..10).chain(300..310)));
     }
 }

@@ -1,19 +1,22 @@
 use std::fs;
 
+use signpost_core::history::OverloadFigures;
 use signpost_core::model::Label;
 
 use super::entries::MAX_BYTES;
 use super::storage::sync_file;
 use super::*;
 
-/// Parses `SECOND down|up NAMES`. NAMES is a number, or one letter for each name.
+/// Parses `SECOND down|up|busy|calm NAMES`. NAMES is a number, or one letter for each name. An overload begins with `busy`,
+/// ends with `calm`, and has other figures in each second.
 fn event(text: &str) -> TrafficEvent {
     let [second, cause, names] = text.split(' ').collect::<Vec<_>>()[..] else { panic!("{text}") };
     let examples = names.chars().filter(char::is_ascii_alphabetic).map(|name| format!("n/{name}").parse().unwrap());
+    let figures = OverloadFigures { load: Some(format!("load at {second}")), moved_percent: 12 };
     TrafficEvent {
         time: Timestamp::from_second(second.parse().unwrap()).unwrap(),
         cluster: Label::parse("berlin").unwrap(),
-        is_recovery: cause == "up",
+        is_recovery: matches!(cause, "up" | "calm"),
         cause: cause.to_owned(),
         names: names.parse().unwrap_or(names.len()),
         examples: examples.collect(),
@@ -23,6 +26,7 @@ fn event(text: &str) -> TrafficEvent {
         is_standby: false,
         probe_error: None,
         object: None,
+        overload: matches!(cause, "busy" | "calm").then_some(figures),
     }
 }
 
@@ -45,6 +49,9 @@ fn two_instances_store_each_change_once() {
         ("unrelated recovery", "A 1 down a, A 2 up b, B 3 down a", &[1, 2]),
         ("large in parts", "A 1 down 600, A 2 down 400, B 3 down 1000", &[1, 2]),
         ("small after large", "A 1 down 600, B 2 down 600, B 8 down a, A 9 down a", &[1, 9]),
+        ("overload with other figures", "A 1 busy a, B 16 busy a, A 31 calm a, B 46 calm a", &[1, 31]),
+        ("end of an overload in a failure", "A 1 down a, A 2 calm a, B 3 down a", &[1, 2]),
+        ("recovery in an overload", "A 1 busy a, A 2 up a, B 16 busy a", &[1, 2]),
     ] {
         let instances = [History::default(), History::default()];
         let mut stored = String::new();
@@ -71,6 +78,19 @@ fn the_oldest_events_are_removed_for_good() {
     assert!((MAX_BYTES / 2..=MAX_BYTES).contains(&stored.len()), "{}", stored.len());
     assert_eq!(idle.merge(&stored), None);
     assert_eq!(seconds(&idle).last(), Some(&1_000));
+}
+
+#[test]
+fn overloads_do_not_displace_failovers() {
+    let history = History::default();
+    history.record(event("0 down a"));
+    for second in 1..=1_000 {
+        history.record(event(&format!("{second} busy abc")));
+    }
+    let kept = seconds(&history);
+    assert_eq!((kept[0], kept.last()), (0, Some(&1_000)));
+    let stored = history.merge("").unwrap();
+    assert!((MAX_BYTES / 8..MAX_BYTES / 3).contains(&stored.len()), "{}", stored.len());
 }
 
 #[test]

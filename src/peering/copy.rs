@@ -16,6 +16,7 @@ use signpost_core::model::{ClusterId, Label};
 use signpost_core::pacing::paced;
 use tokio::sync::{Notify, broadcast};
 
+use super::autoscalers::AutoscalerBatches;
 use super::progress::{NO_CONTACT, NOT_LISTED, SourceProgress};
 use super::stream::{Subscription, WrittenBallot};
 use crate::source::convert::{ballot_annotations, is_valid_key};
@@ -305,13 +306,19 @@ pub struct CopyWriter {
     unindexed: BTreeMap<(ObjectKind, ObjectKey), LastValidVersion>,
     /// Objects whose lines the next call of [`CopyWriter::publish`] encodes again.
     changed: BTreeSet<(ObjectKind, ObjectKey)>,
+    autoscalers: AutoscalerBatches,
 }
 
 impl CopyWriter {
     /// Creates the writer of `copy`. This empties the copy and ends its streams.
     pub fn new(copy: Arc<ClusterCopy>) -> CopyWriter {
         *copy.lock() = CopyState::default();
-        CopyWriter { copy, unindexed: BTreeMap::new(), changed: BTreeSet::new() }
+        CopyWriter {
+            copy,
+            unindexed: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            autoscalers: AutoscalerBatches::default(),
+        }
     }
 
     /// Takes from an update of the own `cluster` the data that the index does not store. Readers get it with the next call
@@ -321,6 +328,9 @@ impl CopyWriter {
     pub fn record(&mut self, cluster: &Label, update: &Update, limit: usize) {
         let kind = update.kind();
         match update {
+            // Autoscalers are taken from the state machine in batches. A list must not reach the readers without them.
+            Update::Reset { kind: ObjectKind::Autoscaler, .. } => self.autoscalers.expedite(),
+            _ if kind == ObjectKind::Autoscaler => {}
             Update::Apply(object @ Object::Ballot(ballot)) => {
                 if is_valid_key(&object.key()) {
                     self.send_ballot(ballot, cluster);
@@ -400,6 +410,7 @@ impl CopyWriter {
     ) {
         let is_synced = control.index().is_synced(cluster);
         let encoded = if is_synced { self.encode_changed_objects(control, cluster) } else { Vec::new() };
+        status.set_autoscaler_status_age(control.loads().status_age(cluster, control.now()));
         let facts = cluster_facts(control, cluster, status);
         let latest = *status.progress();
         let reading = match progress {
@@ -427,19 +438,41 @@ impl CopyWriter {
         let changed_in_index = match control.take_changed_objects(cluster) {
             Some(changed) => changed,
             // The index is new, as after a reload, so any object may differ from the copy.
-            None => self.keys_in_index_or_copy(control, cluster),
+            None => {
+                self.autoscalers.expedite();
+                self.keys_in_index_or_copy(control, cluster)
+            }
         };
         // `paced` regularly yields the processor to other threads.
         self.changed.extend(paced(changed_in_index));
         let changed = std::mem::take(&mut self.changed);
-        paced(changed).map(|(kind, key)| self.encode_object(control, cluster, kind, key)).collect()
+        let mut lines =
+            Vec::from_iter(paced(changed).map(|(kind, key)| self.encode_object(control, cluster, kind, key)));
+        lines.extend(self.encode_autoscalers(control, cluster));
+        lines
+    }
+
+    /// Encodes all autoscalers that readers need, and marks the others in the copy as deleted, if a batch is due.
+    fn encode_autoscalers(&mut self, control: &Control, cluster: ClusterId) -> Vec<ObjectLine> {
+        let Some(batch) = self.autoscalers.take_due(control, cluster) else { return Vec::new() };
+        let kind = ObjectKind::Autoscaler;
+        let mut unneeded = self.copy.lock().lines.object_keys(kind);
+        unneeded.retain(|key| !batch.contains_key(key));
+
+        let mut lines = Vec::from_iter(unneeded.into_iter().map(|key| ObjectLine { kind, key, line: None }));
+        for (key, autoscaler) in paced(batch) {
+            let line = StreamLine::put(kind, key.clone(), Some(Object::Autoscaler(autoscaler))).encode();
+            lines.push(ObjectLine { kind, key, line: Some(line) });
+        }
+        lines
     }
 
     /// Returns kind and key of all objects that the index has for `cluster`, and of all objects in the copy for peers.
-    /// The latter reveal the objects that were deleted from the index. The result can have duplicates.
+    /// The latter reveal the objects that were deleted from the index. The result can have duplicates, and has no
+    /// autoscalers.
     fn keys_in_index_or_copy(&self, control: &Control, cluster: ClusterId) -> Vec<(ObjectKind, ObjectKey)> {
         let mut keys = Vec::new();
-        for kind in ObjectKind::ALL {
+        for kind in ObjectKind::ALL.into_iter().filter(|kind| *kind != ObjectKind::Autoscaler) {
             let in_copy = self.copy.lock().lines.object_keys(kind);
             let in_index = control.index().object_keys(cluster, kind);
             keys.extend(in_index.into_iter().chain(in_copy).map(|key| (kind, key)));
@@ -449,12 +482,16 @@ impl CopyWriter {
 
     /// Looks up an object of `cluster` in the index, or else in this writer, and encodes its `put` line. The result has no
     /// line if the object was deleted, if no DNS name needs it, or if its key is invalid.
-    fn encode_object(&self, control: &Control, cluster: ClusterId, kind: ObjectKind, key: ObjectKey) -> ObjectLine {
+    fn encode_object(&mut self, control: &Control, cluster: ClusterId, kind: ObjectKind, key: ObjectKey) -> ObjectLine {
         // A reader would end its stream at a key that no API server permits.
         if !is_valid_key(&key) {
             return ObjectLine { kind, key, line: None };
         }
-        let line = if let Some(object) = control.index().reduced_object(cluster, kind, &key) {
+        let indexed = control.index().reduced_object(cluster, kind, &key);
+        if kind == ObjectKind::Service {
+            self.autoscalers.note_service(&key, indexed.as_ref());
+        }
+        let line = if let Some(object) = indexed {
             Some(StreamLine::put(kind, key.clone(), Some(object)))
         } else {
             // An entry without a valid version also gets a line, so that readers keep their last valid one.

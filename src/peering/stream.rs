@@ -105,7 +105,7 @@ impl Subscription {
                 // Streams only start after a contact with the own API server, so the default is not used.
                 let last_api_contact = self.status.last_contact().unwrap_or_default();
                 let contact_age = self.status.now() - last_api_contact;
-                StreamLine::Heartbeat { contact_age_ms: contact_age.as_millis() as u64 }
+                StreamLine::Heartbeat { contact_age_ms: contact_age.as_millis() as u64, autoscaler_status_age_ms: self.status.autoscaler_status_age().map(|age| age.as_millis() as u64) }
             }
             block = self.changes.recv() => return Ok(block?),
         };

@@ -359,6 +359,8 @@ mod tests {
     fn a_family_that_failed_before_a_restart_stays_failing_while_the_other_one_works() {
         let [ipv4, ipv6] = ["192.0.2.1", "2001:db8::1"].map(|text| text.parse::<IpAddr>().unwrap());
         let view = |addresses| CandidateView {
+            drain_share: 0,
+            load_move: Default::default(),
             band: Band::OWN_CLUSTER,
             standing: Standing::WORKING,
             group: 0,

@@ -28,6 +28,7 @@ use self::candidates::{ClientOrigin, ClusterNotes, explain_candidates};
 pub use self::details::ServiceDetails;
 pub use super::client::{ExplainError, ExplainRequest, random_seed};
 use super::client::{TableClient, TableQuery};
+use super::load::NameLoad;
 use super::message::{rcode, record_text};
 use super::{Inspector, ReportSources, describe_view, names, notes};
 
@@ -334,12 +335,14 @@ impl TableAnswer {
         notes.extend(notes::of_annotations(state, key, zone));
 
         let mut waits = BTreeMap::new();
+        let mut loads = BTreeMap::new();
         for backend in &backends {
+            loads.insert(backend.cluster, NameLoad::new(state, backend.cluster, key, &backends));
             if let Some(remaining) = control.waits().remaining(&config.cluster(backend.cluster).name, key, state.now) {
                 waits.insert(backend.cluster, remaining);
             }
         }
-        ClusterNotes { config, backends, notes, waits }
+        ClusterNotes { config, backends, notes, waits, loads, zone_uses_autoscalers: zone.autoscalers }
     }
 
     /// Returns the clusters that have the service but do not export it.

@@ -1,4 +1,4 @@
-//! Failovers and recoveries of a period, for `signpost history` and the status page.
+//! Failovers, overloads and recoveries of a period, for `signpost history` and the status page.
 
 use std::fmt;
 

@@ -1,14 +1,13 @@
 //! List of services and host names with their states, for the status page.
 
 use std::net::IpAddr;
+use std::slice;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use signpost_core::answer::CandidateExplanation;
-use signpost_core::control::backend_shedding;
 use signpost_core::index::ObjectKey;
 use signpost_core::ladder::{NameState, Step};
-use signpost_core::load::LoadSubject;
 use signpost_core::model::{
     Category, ClusterAddress, ClusterBackend, Exposure, FederatedKey, FederatedService, Health, Label, Note, Reason,
     ServiceKey,
@@ -18,6 +17,7 @@ use signpost_core::settings::{Config, Schema};
 use signpost_core::table::IngressAddresses;
 use strum::{EnumString, VariantNames};
 
+use super::load::{NameLoad, share_percent};
 use super::service_view::explain_key;
 use super::{Inspector, InspectorClient, SERVICES_PER_REQUEST, notes, percent};
 
@@ -69,12 +69,12 @@ pub enum ServiceState {
     NotReady,
     /// Some external addresses fail their health probes or are down.
     Suspect,
-    /// Listed in answers after all clusters that are not overloaded.
+    /// The cluster passes clients on to clusters that have room, if there are any.
     Overloaded,
     /// An operator has drained the cluster or service, so answers omit it.
     Drained,
-    /// A part of the answers lists other clusters first, because of load or a gradual drain.
-    Shedding,
+    /// A gradual drain has moved a part of the answers to other clusters.
+    Draining,
     #[default]
     Healthy,
     /// The configuration does not allow the addresses of the load balancer to be published.
@@ -168,10 +168,12 @@ pub struct BackendSummary {
     pub up: usize,
     pub suspect: usize,
     pub down: usize,
-    /// Utilisation that the cluster reports for this backend, from 0 to 1.
+    /// Highest load of the Services behind the name and of the whole cluster, from 0 to 2.
     pub load: Option<f64>,
-    /// Percentage of answers that list other clusters before this one, to take load off it.
-    pub shed_percent: u8,
+    /// Percentage of the cluster's answers to external clients that other clusters take because of its load.
+    pub passes_percent: u8,
+    /// Percentage of the cluster's answers that a gradual drain has moved away.
+    pub draining_percent: u8,
     /// Step on the ladder for external clients. `None`: they cannot use the cluster.
     pub step: Option<Step>,
     /// `standby` or `unlisted`, if the `order` of the name keeps the cluster out of the answers.
@@ -407,18 +409,6 @@ fn count_verdicts(state: &Inspector<'_>, key: &FederatedKey, backend: &ClusterBa
     counts
 }
 
-/// Returns the highest utilisation that is reported for a backend or for the Services behind it, or else that of its cluster.
-fn backend_load(state: &Inspector<'_>, key: &FederatedKey, backend: &ClusterBackend) -> Option<f64> {
-    let loads = state.control.loads();
-    let routed = backend.routed_services().iter().cloned().map(FederatedKey::from);
-    let highest = routed
-        .chain([key.clone()])
-        .filter_map(|key| loads.load(&LoadSubject::Service(backend.cluster, key), state.now))
-        .map(|load| load.fraction())
-        .reduce(f64::max);
-    highest.or_else(|| Some(loads.load(&LoadSubject::Cluster(backend.cluster), state.now)?.fraction()))
-}
-
 /// Returns the state of a backend. `candidate` is its entry in the record table, and `notes` are those of its service.
 fn summarize_backend(
     state: &Inspector<'_>,
@@ -428,14 +418,12 @@ fn summarize_backend(
     notes: &[Note],
 ) -> BackendSummary {
     let config = state.control.config();
-    let loads = state.control.loads();
     let directives = state.control.directives();
     let cluster = config.cluster(backend.cluster);
 
     let effect = directives.backend_effect(key, backend);
-    let whole_cluster = LoadSubject::Cluster(backend.cluster);
-    let cluster_shedding = loads.shedding(&whole_cluster).combine(directives.effect(&whole_cluster).shedding());
-    let shed = backend_shedding(loads, directives, key, backend).combine(cluster_shedding);
+    let load = NameLoad::new(state, backend.cluster, key, slice::from_ref(backend));
+    let view = candidate.and_then(|candidate| candidate.view.as_ref());
 
     let addresses = match backend.exposure {
         Exposure::LoadBalancer => IngressAddresses::new(backend, cluster).internal,
@@ -469,12 +457,12 @@ fn summarize_backend(
         ServiceState::NotReady
     } else if is_suspect || state.control.cluster(backend.cluster).is_mass_unready {
         ServiceState::Suspect
-    } else if shed.overloaded {
+    } else if load.is_overloaded && !effect.drained {
         ServiceState::Overloaded
     } else if effect.drained {
         ServiceState::Drained
-    } else if shed.fraction > 0 {
-        ServiceState::Shedding
+    } else if effect.shifted_share > 0 {
+        ServiceState::Draining
     } else {
         ServiceState::Healthy
     };
@@ -497,9 +485,10 @@ fn summarize_backend(
         up,
         suspect,
         down,
-        load: backend_load(state, key, backend),
-        shed_percent: percent(shed.fraction),
-        step: candidate.and_then(|candidate| Some(candidate.view.as_ref()?.standing.step())),
+        load: load.highest,
+        passes_percent: view.map_or(0, |view| share_percent(view.load_move.share)),
+        draining_percent: percent(effect.shifted_share),
+        step: view.map(|view| view.standing.step()),
         role: role.map(|role| <&str>::from(role).to_owned()),
     }
 }

@@ -8,9 +8,9 @@ use std::fmt;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use signpost_core::directives::DirectiveSubject;
 use signpost_core::health::{AddressState, HealthMonitor, VoterStatus};
 use signpost_core::index::ObjectKind;
-use signpost_core::load::LoadSubject;
 use signpost_core::model::health::ProbedAddress;
 use signpost_core::model::{ClusterId, Health, Label, Reason, count_of};
 use signpost_core::settings::{Config, Schema};
@@ -18,11 +18,15 @@ use signpost_core::settings::{Config, Schema};
 pub use self::control_plane::ControlPlaneStatus;
 pub use self::names::{NameExamples, NameSummary};
 use super::directives::DirectiveStatus;
+use super::load::{OverloadStatus, load_problems};
 use super::{Inspector, age, ago, columns, describe_address, describe_view, notes, strings};
 use crate::health::instance_name;
 
 const ROUTE_KINDS: [ObjectKind; 4] =
     [ObjectKind::HttpRoute, ObjectKind::GrpcRoute, ObjectKind::TlsRoute, ObjectKind::Ingress];
+
+/// Maximum length of [`ServerStatus::overloads`].
+const MAX_OVERLOADS: usize = 10;
 
 /// Parameters of `GET /status`.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
@@ -58,6 +62,12 @@ pub struct ServerStatus {
     /// Summary of the health probes. `None`: probes are off.
     pub health: Option<HealthSummary>,
     pub directives: Vec<DirectiveStatus>,
+    /// Worst overloads, first those whose clients no cluster takes.
+    #[serde(default)]
+    pub overloads: Vec<OverloadStatus>,
+    /// Number of further overloads.
+    #[serde(default)]
+    pub overloads_omitted: usize,
     /// Status of `signpost federate`. `None`: the configuration has no address for it.
     #[serde(default)]
     pub federation: Option<ControlPlaneStatus>,
@@ -221,6 +231,8 @@ impl ServerStatus {
             clusters,
             health: state.control.health().map(HealthSummary::new),
             directives: directives.iter().map(|tracked| DirectiveStatus::new(state, tracked)).collect(),
+            overloads: state.control.worst_overloads(MAX_OVERLOADS).into_iter().map(OverloadStatus::from).collect(),
+            overloads_omitted: state.control.overloads().len().saturating_sub(MAX_OVERLOADS),
             federation: None,
         }
     }
@@ -275,6 +287,12 @@ impl fmt::Display for ServerStatus {
         }
         for directive in &self.directives {
             writeln!(f, "directive  {directive}")?;
+        }
+        for overload in &self.overloads {
+            writeln!(f, "overload   {}: {}", overload.cluster, overload.text)?;
+        }
+        if self.overloads_omitted > 0 {
+            writeln!(f, "overload   and {} more", self.overloads_omitted)?;
         }
         for problem in &self.problems {
             writeln!(f, "problem    {problem}")?;
@@ -344,6 +362,7 @@ impl ClusterStatus {
         let mut problems = failures.problems;
         problems.extend(notes::cluster_problems(state, id, missing));
         problems.extend(state.control.health().and_then(|health| lost_addresses(health, &cluster.name)));
+        problems.extend(load_problems(state, id));
         if let Some(problem) = claim_problem {
             problems.push(problem);
         }
@@ -384,7 +403,7 @@ impl ClusterStatus {
             availability_zones: cluster.availability_zones.iter().map(|zone| zone.0.to_string()).collect(),
             latitude: coordinates.map(|coordinates| coordinates.latitude()),
             longitude: coordinates.map(|coordinates| coordinates.longitude()),
-            drained: state.control.directives().effect(&LoadSubject::Cluster(id)).drained,
+            drained: state.control.directives().effect(&DirectiveSubject::Cluster(id)).drained,
             services: services as u64,
             endpoint_slices: slices as u64,
             routes: cluster.hosts.then(|| count_routes(state, id)),

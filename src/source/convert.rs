@@ -25,6 +25,7 @@ pub use super::problem::Fault;
 use super::raw::{self, JsonObject, RawKind};
 
 mod acme;
+mod autoscalers;
 mod controllers;
 mod conversion;
 mod directives;
@@ -100,6 +101,7 @@ pub fn from_json(kind: ObjectKind, json: JsonObject<'_>, cluster: &ClusterConfig
         ObjectKind::ServiceImport => json.decode().map(|raw| conversion.run(raw, mcs::service_import)),
         ObjectKind::ServiceLoad => json.decode().map(|raw| conversion.run(raw, loads::service_load)),
         ObjectKind::ClusterLoad => json.decode().map(|raw| conversion.run(raw, loads::cluster_load)),
+        ObjectKind::Autoscaler => json.decode().map(|raw| conversion.run(raw, autoscalers::autoscaler)),
         ObjectKind::Lease => json.decode().map(|raw| conversion.run(raw, votes::ballot)),
         ObjectKind::Directive => json.decode().map(|raw| conversion.run(raw, directives::directive)),
         ObjectKind::AcmeUpdates => json.decode().map(|raw| conversion.run(raw, acme::updates)),

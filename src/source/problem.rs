@@ -78,7 +78,6 @@ impl Fault {
     );
     pub const INVALID_TTL: Fault =
         fault(Annotation, "is not a time from 5 seconds to 24 hours, such as 60 or 1m; annotation ignored");
-    pub const INVALID_LOAD_ANNOTATION: Fault = fault(Annotation, "is not a number from 0 to 1; annotation ignored");
     pub const ADDRESS_WITHOUT_CLUSTER_IP: Fault =
         fault(Annotation, "does not apply to headless Services and to those of type ExternalName; annotation ignored");
     pub const INVALID_TARGET_LIST: Fault = fault(
@@ -93,6 +92,10 @@ impl Fault {
         Annotation,
         "is not a number of pods from 1 to 65535, or a percentage from 1% to 100%; annotation ignored",
     );
+    pub const INVALID_AUTOSCALER_NAME: Fault = fault(
+        Annotation,
+        "is not `none` or the name of a HorizontalPodAutoscaler; no autoscaler gives the Service a load",
+    );
     pub const INVALID_INTERNAL: Fault = fault(Annotation, "is not true or false; the load balancer counts as internal");
     pub const INVALID_ALB_ANNOTATION: Fault =
         fault(Annotation, "is not the JSON that the AWS Load Balancer Controller expects; annotation ignored");
@@ -104,8 +107,8 @@ impl Fault {
     );
     pub const UNKNOWN_ANNOTATION: Fault = fault(
         Annotation,
-        "is the value of an unknown annotation (known: address, exclude, export, hostname, internal, load, min-ready, priority, \
-         probe, ttl, weight); annotation ignored",
+        "is the value of an unknown annotation (known: address, autoscaler, exclude, export, hostname, internal, min-ready, \
+         priority, probe, ttl, weight); annotation ignored",
     );
 
     // Directives. The directive is rejected.
@@ -122,6 +125,14 @@ impl Fault {
     pub const INVALID_LOAD: Fault = fault(Load, "is not a number from 0 to 1; the load is unknown");
     pub const INVALID_VALIDITY: Fault =
         fault(Load, "is not a whole number of seconds from 5 to 3600; the load is unknown");
+
+    // Autoscalers. The load becomes unknown.
+    pub const MISSING_SCALE_TARGET: Fault = fault(Load, "is not the name of a workload; the load is unknown");
+    pub const INVALID_REPLICAS: Fault = fault(Load, "is not a number of pods; the load is unknown");
+    pub const INVALID_METRIC_TARGET: Fault =
+        fault(Load, "is not a quantity above 0 and below 2^63, such as 60 or 500m; the load is unknown");
+    pub const INVALID_METRIC_VALUE: Fault =
+        fault(Load, "is not a quantity of at least 0 and below 2^63, such as 60 or 500m; the load is unknown");
 }
 
 #[cfg(test)]

@@ -46,6 +46,8 @@ pub struct SourceStatus {
     progress: Mutex<[KindProgress; ObjectKind::ALL.len()]>,
     /// Number of Services that the cluster's peer reports as ready, because most of them became unready at once.
     pub held_by_peer: AtomicUsize,
+    /// Time since the status of an autoscaler last changed, and when that was recorded. Heartbeats carry it between peers.
+    autoscaler_status_age: Mutex<Option<(Duration, Instant)>>,
     /// Permit for each update of a peer that the driver has applied. The source waits for them before it reads on.
     pub applied_updates: Semaphore,
 }
@@ -83,6 +85,7 @@ impl SourceStatus {
             expiries: Mutex::default(),
             progress: Mutex::default(),
             held_by_peer: AtomicUsize::new(0),
+            autoscaler_status_age: Mutex::default(),
             applied_updates: Semaphore::new(0),
         }
     }
@@ -121,6 +124,18 @@ impl SourceStatus {
             let help = "1 if a token or certificate for a cluster's API server should be replaced now.";
             scrape.gauge("signpost_credential_expiring", help, labels, expiry.is_near);
         }
+    }
+
+    /// Records the time since the status of an autoscaler in the cluster last changed; `None`: no recent change is known.
+    pub fn set_autoscaler_status_age(&self, age: Option<Duration>) {
+        *self.autoscaler_status_age.lock().unwrap_or_else(PoisonError::into_inner) =
+            age.map(|age| (age, Instant::now()));
+    }
+
+    /// Returns the recorded age of the last change of an autoscaler's status, plus the time since it was recorded.
+    pub fn autoscaler_status_age(&self) -> Option<Duration> {
+        let (age, recorded) = (*self.autoscaler_status_age.lock().unwrap_or_else(PoisonError::into_inner))?;
+        Some(age + recorded.elapsed())
     }
 
     fn lock_sync_point(&self) -> MutexGuard<'_, SyncPoint> {
@@ -306,10 +321,16 @@ impl SourceStatus {
                     reasons.push(Reason::NoMcsApi);
                 }
                 Requirement::Votes => reasons.push(Reason::VotesForbidden),
-                Requirement::Directives => reasons.push(Reason::DirectivesForbidden),
+                Requirement::Feature if self.is_forbidden(kind) => {
+                    reasons.push(Reason::FeatureForbidden { kinds: kind.plural().to_owned() });
+                }
                 Requirement::Hosts if self.is_forbidden(kind) => forbidden.push(kind.plural()),
                 Requirement::Hosts if kind != ObjectKind::Ingress => not_installed.push(kind.plural()),
-                Requirement::Always | Requirement::Configured { .. } | Requirement::Optional | Requirement::Hosts => {}
+                Requirement::Always
+                | Requirement::Configured { .. }
+                | Requirement::Optional
+                | Requirement::Feature
+                | Requirement::Hosts => {}
             }
         }
         // Votes consist of two kinds.

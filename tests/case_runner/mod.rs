@@ -431,8 +431,11 @@ fn check_explanation(case: &Case, test: &TestResponder) -> Result<(), String> {
             .iter()
             .all(|candidate| candidate.band.is_none() || candidate.reason.contains("zone file"));
         if case.query.ends_with(" A") && !is_static && case.part.is_none() {
+            // The explanation has the bands before load moves a client, and the share of the answers in which it does.
+            let has_moves = service.candidates.iter().any(|candidate| candidate.passes_percent > 0);
             for (n, record) in (1..).zip(&expected.answer).flat_map(|(n, band)| band.iter().map(move |line| (n, line)))
             {
+                let n = if has_moves { service.candidates.len() } else { n };
                 if !has_candidate(service, record, n) {
                     add_error(format!("no candidate in band {n} or before has {record}: {:?}", service.candidates));
                 }

@@ -20,7 +20,9 @@ federations:
           ---
           {apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: drained, namespace: shop, annotations: {signpost.dev/weight: '0'}}, spec: {parentRefs: [{name: gw, namespace: infra}], hostnames: ['drained.shop.example.com'], rules: [{backendRefs: [{name: web, port: 80}]}]}, status: {parents: [{parentRef: {name: gw, namespace: infra}, controllerName: example.com/test, conditions: [{type: Accepted, status: 'True', reason: Accepted}]}]}}
           ---
-          {apiVersion: v1, kind: Service, metadata: {name: busy, namespace: shop, annotations: {signpost.dev/load: '0.99'}}, spec: {clusterIP: 10.0.0.1, selector: {app: busy}, ports: [{name: http, port: 80}]}}
+          {apiVersion: v1, kind: Service, metadata: {name: busy, namespace: shop}, spec: {clusterIP: 10.0.0.1, selector: {app: busy}, ports: [{name: http, port: 80}]}}
+          ---
+          {apiVersion: signpost.dev/v1alpha1, kind: ServiceLoad, metadata: {name: busy, namespace: shop}, spec: {load: 1, validForSeconds: 600}}
           ---
           {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: busy-1, namespace: shop, labels: {kubernetes.io/service-name: busy}}, addressType: IPv4, endpoints: [{addresses: [10.100.0.1], conditions: {ready: true}}], ports: [{name: http, port: 80}]}
           ---
@@ -35,6 +37,8 @@ federations:
           {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web-1, namespace: shop, labels: {kubernetes.io/service-name: web}}, addressType: IPv4, endpoints: [{addresses: [10.100.0.1], conditions: {ready: true}}], ports: [{name: http, port: 80}]}
           ---
           {apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: shop}, spec: {parentRefs: [{name: gw, namespace: infra}], hostnames: ['shop.example.com', 'drained.shop.example.com', 'busy.shop.example.com'], rules: [{backendRefs: [{name: web, port: 80}]}]}, status: {parents: [{parentRef: {name: gw, namespace: infra}, controllerName: example.com/test, conditions: [{type: Accepted, status: 'True', reason: Accepted}]}]}}
+          ---
+          {apiVersion: signpost.dev/v1alpha1, kind: ServiceLoad, metadata: {name: web, namespace: shop}, spec: {load: 0.1, validForSeconds: 600}}
       - name: c
         config: "region: us-east-1"
         manifests: |
@@ -55,7 +59,7 @@ federations:
       - {case: a host name can be below another one, query: own.shop A, answer: "own.shop 30 A 104.16.1.1"}
       - {case: an annotation of a route lowers the TTL, query: ttl.shop A, answer: "ttl.shop 10 A 104.16.1.1"}
       - {case: an annotation of a route drains its cluster, query: drained.shop A, answer: "drained.shop 30 A 104.16.2.1"}
-      - {case: the load of a backend Service applies to the host name, query: busy.shop A, answer: "busy.shop 30 A 104.16.2.1"}
+      - {case: the load of a backend Service applies to the host name, query: busy.shop A, answer: "busy.shop 5 A 104.16.2.1"}
       - {case: a host name has no SRV records, query: shop SRV, authority: &nodata "@ 30 SOA ns1 hostmaster 1 7200 900 1209600 30"}
       - {case: a host name has no names for clusters, query: a.shop A, rcode: NXDOMAIN, authority: &nx "@ 5 SOA ns1 hostmaster 1 7200 900 1209600 30"}
       - {case: backend Services have no names in the zone, query: web.shop A, rcode: NXDOMAIN, authority: *nx}

@@ -325,7 +325,9 @@ federations:
           ---
           {apiVersion: v1, kind: Service, metadata: {name: drained, namespace: n, annotations: {signpost.dev/weight: '0'}}, spec: {type: LoadBalancer, clusterIPs: ['10.1.0.1', 'fd00:1::1'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '8.8.1.1'}]}}}
           ---
-          {apiVersion: v1, kind: Service, metadata: {name: full, namespace: n, annotations: {signpost.dev/load: '1'}}, spec: {type: LoadBalancer, clusterIPs: ['10.1.0.1', 'fd00:1::1'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '8.8.1.1'}]}}}
+          {apiVersion: v1, kind: Service, metadata: {name: full, namespace: n}, spec: {type: LoadBalancer, clusterIPs: ['10.1.0.1', 'fd00:1::1'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '8.8.1.1'}]}}}
+          ---
+          {apiVersion: signpost.dev/v1alpha1, kind: ServiceLoad, metadata: {name: full, namespace: n}, spec: {load: 1, validForSeconds: 600}}
       - name: other
         config: "region: r2"
         manifests: |
@@ -338,6 +340,8 @@ federations:
           {apiVersion: v1, kind: Service, metadata: {name: drained, namespace: n}, spec: {type: LoadBalancer, clusterIPs: ['10.2.0.4'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '8.8.2.1'}, {ip: '2600:2::1'}]}}}
           ---
           {apiVersion: v1, kind: Service, metadata: {name: full, namespace: n}, spec: {type: LoadBalancer, clusterIPs: ['10.2.0.5'], ports: [{name: http, port: 80}]}, status: {loadBalancer: {ingress: [{ip: '8.8.2.1'}, {ip: '2600:2::1'}]}}}
+          ---
+          {apiVersion: signpost.dev/v1alpha1, kind: ServiceLoad, metadata: {name: full, namespace: n}, spec: {load: 0.1, validForSeconds: 600}}
     cases:
       - {case: AAAA has only the own cluster, query: dual.n AAAA, view: own, answer: "dual.n 30 AAAA fd00:1::1"}
       - {case: A still has all clusters, query: dual.n A, view: own, answer: "dual.n 30 A 10.1.0.1\n--\ndual.n 30 A 8.8.2.1"}
@@ -347,4 +351,4 @@ federations:
       - {case: the name of another cluster keeps its addresses, query: other.four.n AAAA, view: own, answer: "other.four.n 30 AAAA 2600:2::1"}
       - {case: external clients get all clusters, query: dual.n AAAA, answer: "dual.n 30 AAAA 2600:1::1\ndual.n 30 AAAA 2600:2::1"}
       - {case: the clients of a drained cluster leave it, query: drained.n AAAA, view: own, answer: "drained.n 30 AAAA 2600:2::1"}
-      - {case: the clients of an overloaded cluster leave it, query: full.n AAAA, view: own, answer: "full.n 30 AAAA 2600:2::1\n--\nfull.n 30 AAAA fd00:1::1"}
+      - {case: the clients of an overloaded cluster leave it, query: full.n AAAA, view: own, answer: "full.n 5 AAAA 2600:2::1"}

@@ -62,6 +62,8 @@ federations:
           {apiVersion: v1, kind: Service, metadata: {name: all, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 443, appProtocol: https}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.4'}]}}}
           ---
           {apiVersion: v1, kind: Service, metadata: {name: busy, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 443, appProtocol: https}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.5'}]}}}
+          ---
+          {apiVersion: signpost.dev/v1alpha1, kind: ServiceLoad, metadata: {name: busy, namespace: n}, spec: {load: 0.1, validForSeconds: 600}}
       - name: b
         config: "region: r2"
         manifests: |
@@ -71,7 +73,9 @@ federations:
           ---
           {apiVersion: v1, kind: Service, metadata: {name: all, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 443, appProtocol: https}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.4'}]}}}
           ---
-          {apiVersion: v1, kind: Service, metadata: {name: busy, namespace: n, annotations: {signpost.dev/load: '0.9'}}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 443, appProtocol: https}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.5'}]}}}
+          {apiVersion: v1, kind: Service, metadata: {name: busy, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 443, appProtocol: https}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.5'}]}}}
+          ---
+          {apiVersion: signpost.dev/v1alpha1, kind: ServiceLoad, metadata: {name: busy, namespace: n}, spec: {load: 1, validForSeconds: 600}}
       - name: d
         config: "region: r1"
         manifests: |
@@ -96,6 +100,8 @@ federations:
           {apiVersion: v1, kind: Service, metadata: {name: all, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 443, appProtocol: https}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.4'}]}}}
           ---
           {apiVersion: v1, kind: Service, metadata: {name: busy, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.1.0.1, ports: [{name: http, port: 443, appProtocol: https}]}, status: {loadBalancer: {ingress: [{ip: '104.16.1.5'}]}}}
+          ---
+          {apiVersion: signpost.dev/v1alpha1, kind: ServiceLoad, metadata: {name: busy, namespace: n}, spec: {load: 0.1, validForSeconds: 600}}
       - name: b
         config: "region: r2"
         manifests: |
@@ -105,7 +111,9 @@ federations:
           ---
           {apiVersion: v1, kind: Service, metadata: {name: all, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 443, appProtocol: https}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.4'}]}}}
           ---
-          {apiVersion: v1, kind: Service, metadata: {name: busy, namespace: n, annotations: {signpost.dev/load: '0.9'}}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 443, appProtocol: https}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.5'}]}}}
+          {apiVersion: v1, kind: Service, metadata: {name: busy, namespace: n}, spec: {type: LoadBalancer, clusterIP: 10.2.0.1, ports: [{name: http, port: 443, appProtocol: https}]}, status: {loadBalancer: {ingress: [{ip: '104.16.2.5'}]}}}
+          ---
+          {apiVersion: signpost.dev/v1alpha1, kind: ServiceLoad, metadata: {name: busy, namespace: n}, spec: {load: 1, validForSeconds: 600}}
       - name: d
         config: "region: r1"
         manifests: |

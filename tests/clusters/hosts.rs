@@ -168,7 +168,11 @@ fn test_load(clusters: [&Cluster; 2], signpost: &Signpost) {
     }
     expect(signpost, PARIS, "sale", &[IRELAND]);
     expect(signpost, NEW_YORK, "sale", &[VIRGINIA]);
-    clusters[0].kubectl(&["-n", "shop", "annotate", "service", "sale", "signpost.dev/load=0.95"]);
+    // Autoscalers only count once a status has changed.
+    for (cluster, percent) in [(clusters[1], 20), (clusters[1], 20), (clusters[0], 20), (clusters[0], 100)] {
+        cluster.report_cpu("shop", "sale", percent);
+    }
+    // A fifth of the answers move at once.
     expect(signpost, NEW_YORK, "sale", &[IRELAND]);
     // The other host name behind the same Gateway stays.
     for _ in 0..30 {

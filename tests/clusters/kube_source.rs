@@ -172,7 +172,7 @@ fn unreachable_and_unresponsive_clusters_stay_in_the_answers() {
     assert_eq!(unresponsive.len(), 1, "{log}");
     let others = others.len();
     assert!(
-        (1..=2).contains(&others) && !log.contains("client error"),
+        (1..=3).contains(&others) && !log.contains("client error"),
         "{others} other warnings about cluster-1:\n{log}"
     );
 

@@ -45,7 +45,7 @@ fn all_features_work_through_peers_and_failures_end_as_documented() {
         traffic_policy_applies_and_a_new_instance_learns_the_waits,
         publish_runs_only_in_its_own_cluster,
         all_instances_order_by_the_times_from_the_first_cluster,
-        a_loaded_cluster_sheds,
+        an_overload_reaches_all_sites,
         votes::load_balancers_that_refuse_or_stop_responding_are_removed,
         votes::lost_packets_and_an_outage_of_one_second_change_nothing,
         votes::a_voter_that_lies_changes_nothing,
@@ -183,10 +183,11 @@ fn all_instances_order_by_the_times_from_the_first_cluster(network: &mut PeerNet
     });
 }
 
-fn a_loaded_cluster_sheds(network: &mut PeerNetwork) {
+fn an_overload_reaches_all_sites(network: &mut PeerNetwork) {
     let load = object("signpost.dev/v1alpha1", "ServiceLoad", "hidden", json!({"load": 0.9, "validForSeconds": 600}));
     network.cluster(2).apply(&load.to_string());
-    network.wait("the load", ALL_SITES, |replica| check_equal(replica.metric("signpost_backends_shedding")?, 1.0));
+    let offered = r#"signpost_overload_offered_ratio{cluster="cluster-2",name="shop/hidden"}"#;
+    network.wait("the load", ALL_SITES, |replica| check_equal(replica.metric(offered)? > 0.0, true));
 }
 
 fn all_links_fail(network: &mut PeerNetwork) {

@@ -51,7 +51,7 @@ fn answers_are_as_in_the_readme() {
     let explained = look_up(&server.internal(), &format!("_explain.{SERVICE}"), "TXT").data();
     let readme = [(1, "own-cluster"), (2, "same-region"), (3, "region")].map(|(n, distance)| {
         let address = INTERNAL[n - 1];
-        format!("\"band={n} cluster=cluster-{n} distance={distance} weight=100 shed=0% ready answers=A {address}\"")
+        format!("\"band={n} cluster=cluster-{n} distance={distance} weight=100 ready answers=A {address}\"")
     });
     assert_eq!(explained, readme);
     // The answer repeats the case of the question (0x20 encoding).

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use signpost_testkit::demo::{DEADLINE, Demo, DemoServer, EXTERNAL, INTERNAL, SERVICE, run, service};
+use signpost_testkit::demo::{DEADLINE, Demo, DemoServer, EXTERNAL, INTERNAL, SERVICE, run, service, service_load};
 use signpost_testkit::signpost::ZONE;
 use signpost_testkit::{application, check_equal, wait_for};
 
@@ -73,74 +73,33 @@ fn explain_works_with_and_without_a_running_server() {
 #[test]
 fn explain_shows_published_loads_with_their_sources() {
     let demo = Demo::new();
-    let load = |name: &str, spec: &str| {
-        format!("apiVersion: signpost.dev/v1alpha1\nkind: {name}\nmetadata: {{name: cluster}}\nspec: {spec}\n")
-    };
-    let own = load("ServiceLoad", "{load: 1, validForSeconds: 3600}");
-    let own = own.replace("{name: cluster}", "{name: my-service, namespace: my-namespace}");
-    let elsewhere = own.replace("my-service", "another");
     let write = |cluster, text: &str| {
         fs::write(demo.manifest(cluster, "load.yaml"), text).expect("the test directory is writable")
     };
-    write(1, &format!("{own}---\n{elsewhere}"));
-    write(3, &load("ClusterLoad", "{load: 0.5}"));
-    let path = demo.manifest(2, "my-service.yaml");
-    let manifest = fs::read_to_string(&path).expect("the demo has this file");
-    let annotated = manifest.replacen("metadata:", "metadata:\n  annotations: {signpost.dev/load: '0.8'}", 1);
-    fs::write(&path, annotated).expect("the test directory is writable");
+    write(1, &["my-service", "another"].map(|name| service_load(name, "my-namespace", 1.0)).concat());
+    write(2, &service_load("my-service", "my-namespace", 0.5));
+    write(3, "apiVersion: signpost.dev/v1alpha1\nkind: ClusterLoad\nmetadata: {name: cluster}\nspec: {load: 0.5}\n");
     let server = DemoServer::start(demo, &[]);
-    let arguments = [SERVICE, "--cluster", "cluster-1", "--output", "json"];
-    let json = |more: &[&str]| {
-        let (_, text, errors) = explain(&server, &[&arguments, more].concat());
-        serde_json::from_str::<serde_json::Value>(&text).map_err(|error| format!("{error}: {text}{errors}"))
-    };
-    let published_loads = |json: &serde_json::Value| -> Vec<(String, f64, String, bool)> {
-        let loads = json["service"]["loads"].as_array().into_iter().flatten();
-        let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-        let expires =
-            |load: &serde_json::Value| load["expiresSeconds"].as_f64().is_some_and(|s| s > 3_500.0 && s <= 3_600.0);
-        loads
-            .map(|load| {
-                (
-                    text(&load["cluster"]),
-                    load["load"].as_f64().unwrap_or(f64::NAN),
-                    text(&load["source"]),
-                    expires(load),
-                )
-            })
-            .collect()
-    };
     let expected = [
-        ("cluster-1".to_owned(), 1.0, "ServiceLoad my-namespace/my-service".to_owned(), true),
-        ("cluster-2".to_owned(), 0.8, "annotation of my-namespace/my-service".to_owned(), false),
-        ("cluster-3".to_owned(), 0.5, "ClusterLoad".to_owned(), false),
+        "cluster-1: 1.45 for my-namespace/my-service, published as 1 by a ServiceLoad",
+        "cluster-2: 0.70 for my-namespace/my-service, published as 0.5 by a ServiceLoad",
+        "cluster-3: 0.70 for the whole cluster, published as 0.5 by a ClusterLoad",
     ];
     wait_for("all published loads are explained", DEADLINE, || {
-        check_equal(published_loads(&json(&[])?), expected.to_vec())
+        let (_, text, _) = explain(&server, &[SERVICE, "--cluster", "cluster-1"]);
+        let lines = text.lines().filter_map(|line| line.strip_prefix("load       ")?.split_once(", expires in "));
+        check_equal(Vec::from_iter(lines.map(|(load, _)| load)), expected.to_vec())
     });
-    let offline = json(&["--offline"]).expect("an explanation");
-    assert_eq!(published_loads(&offline), expected);
-    // Offline, shedding has its final value: the own cluster is last, and the next one sheds 40 % of the
-    // answers.
+
+    // Offline, the loads have their full effect. A ClusterLoad shows no room for a single Service.
+    let (_, text, _) = explain(&server, &[SERVICE, "--cluster", "cluster-1", "--output", "json", "--offline"]);
+    let offline: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     let candidates = offline["service"]["candidates"].as_array().expect("candidates");
-    let seen: Vec<_> = candidates
-        .iter()
-        .map(|c| (c["cluster"].as_str(), c["shedPercent"].as_u64(), c["overloaded"].as_bool()))
-        .collect();
-    assert_eq!(
-        seen,
-        [
-            (Some("cluster-2"), Some(40), Some(false)),
-            (Some("cluster-3"), Some(0), Some(false)),
-            (Some("cluster-1"), Some(100), Some(true)),
-        ]
-    );
-    let (_, table, _) = explain(&server, &[SERVICE, "--cluster", "cluster-1"]);
-    assert!(
-        table.contains("load       cluster-1: 100 %, from ServiceLoad my-namespace/my-service, expires in 59 min"),
-        "{table}"
-    );
-    assert!(table.contains("load       cluster-2: 80 %, from annotation of my-namespace/my-service\n"), "{table}");
+    let seen = Vec::from_iter(candidates.iter().map(|c| (c["passesPercent"].as_u64(), c["overloaded"].as_bool())));
+    assert_eq!(seen, [(Some(100), Some(true)), (Some(0), Some(false)), (Some(0), Some(false))]);
+    assert_eq!(candidates[0]["receivers"], serde_json::json!(["cluster-2"]));
+    let expiry = offline["service"]["loads"][0]["expiresSeconds"].as_f64();
+    assert!(expiry.is_some_and(|seconds| seconds > 3_500.0 && seconds <= 3_600.0), "{text}");
 }
 
 /// Manifests in the namespace `apps`. None of the services has an external address, each for another reason.

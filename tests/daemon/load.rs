@@ -1,94 +1,167 @@
-//! Load shedding with loads from an annotation and from objects.
+//! Overloads from autoscalers and from published loads, as answers and reports show them.
+//!
+//! The first step of the rule follows an overload at once. So each test starts without one, and needs no second step.
 
 use std::fs;
 
-use signpost_testkit::demo::{DEADLINE, Demo, DemoServer, EXTERNAL, INTERNAL, SERVICE};
-use signpost_testkit::dig::sorted_addresses;
-use signpost_testkit::wait_for;
+use serde_json::{Value, json};
+use signpost_testkit::demo::{
+    BUSY_MANIFEST, BUSY_SERVICE, DEADLINE, Demo, DemoServer, INTERNAL, SERVICE, run, service_load,
+};
+use signpost_testkit::fixtures::hosts::assert_contains;
+use signpost_testkit::{check_equal, wait_for};
 
-/// Number of queries for one check. At first, 10 % of the answers are shed: the probability of seeing none is
-/// below one in a billion.
-const QUERIES: usize = 200;
+/// Number of queries for one check. If 7.5 % of the answers move, the probability of seeing none is below one in a billion.
+const QUERIES: usize = 300;
+const BUSY: &str = "my-namespace/busy-service";
 
-/// Reports whether some answers inside the own cluster list another cluster first.
-fn sheds_clients(server: &DemoServer) -> Result<bool, String> {
-    let own = sorted_addresses(&INTERNAL[..1])[0];
-    for _ in 0..QUERIES {
-        let seen = server.internal().addresses(SERVICE, "A")?;
-        if seen.len() != INTERNAL.len() {
-            return Err(format!("{seen:?}"));
-        }
-        if seen[0] != own {
-            return Ok(true);
-        }
+/// Reports whether some answers inside cluster-1 list another cluster first.
+fn passes_clients_on(server: &DemoServer) -> bool {
+    (0..QUERIES).any(|_| server.internal().addresses(SERVICE, "A").expect("an answer")[0].to_string() != INTERNAL[0])
+}
+
+fn edit_busy_service(demo: &Demo, cluster: usize, from: &str, to: &str) {
+    let path = demo.manifest(cluster, BUSY_MANIFEST);
+    let text = fs::read_to_string(&path).expect("the demo has this file");
+    assert!(text.contains(from), "{from} is not in {text}");
+    fs::write(path, text.replacen(from, to, 1)).expect("the test directory is writable");
+}
+
+/// Starts the demo, and then raises the load of the busy Service in cluster-1 from 0.2 to 2.
+fn start_and_overload(demo: Demo) -> DemoServer {
+    edit_busy_service(&demo, 1, "averageUtilization: 80}", "averageUtilization: 10}");
+    let server = DemoServer::start(demo, &[]);
+    assert_eq!(get_json(&server, "/status")["overloads"], json!([]));
+    edit_busy_service(&server.demo, 1, "averageUtilization: 10}", "averageUtilization: 100}");
+    wait_for_overload(&server, BUSY);
+    server
+}
+
+fn wait_for_overload(server: &DemoServer, name: &str) {
+    wait_for("an overload", DEADLINE, || check_equal(share(server, "offered", name) > 0.0, true));
+}
+
+/// Returns the share of cluster-1's answers that is `offered` or `taken`.
+fn share(server: &DemoServer, kind: &str, name: &str) -> f64 {
+    server.metric(&format!("signpost_overload_{kind}_ratio{{cluster=\"cluster-1\",name=\"{name}\"}}"))
+}
+
+fn get_json(server: &DemoServer, path: &str) -> Value {
+    serde_json::from_str(&server.admin(path).expect("the admin server answers").1).expect("JSON")
+}
+
+fn command(demo: &Demo, arguments: &[&str]) -> String {
+    let output = run(demo.path(), &[], &[arguments, &["--config", "config/demo.yaml"]].concat());
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+fn explain_offline(demo: &Demo, name: &str) -> String {
+    command(demo, &["explain", "--offline", "--cluster", "cluster-1", name])
+}
+
+#[test]
+fn all_reports_show_who_takes_the_clients_of_an_overloaded_cluster() {
+    let server = start_and_overload(Demo::with_busy_service());
+    assert!(share(&server, "taken", BUSY) > 0.2);
+    let status = command(&server.demo, &["status"]);
+    let line = format!("overload   cluster-1: {BUSY} is overloaded (load 2.00, 2 of 2 pods ready); passes ");
+    assert_contains(&status, &[&line, "% of its answers on to cluster-3\n"]);
+    assert!(!status.contains("problem"), "{status}");
+
+    let page = get_json(&server, "/services?state=overloaded");
+    let backend = &page["services"][0]["clusters"][0];
+    assert_eq!((&page["matching"], &backend["load"]), (&json!(1), &json!(2.0)));
+    assert!(backend["passesPercent"].as_u64() > Some(20), "{backend}");
+
+    let event = format!("cluster-1 is overloaded for {BUSY} (load 2.00, 2 of 2 pods ready); 22 % of its answers go to");
+    wait_for("the event", DEADLINE, || check_equal(command(&server.demo, &["history"]).contains(&event), true));
+    assert!(!passes_clients_on(&server), "the other Service is not affected");
+}
+
+#[test]
+fn an_overload_is_a_problem_if_no_cluster_has_room() {
+    let demo = Demo::with_busy_service();
+    edit_busy_service(&demo, 3, "averageUtilization: 25}", "averageUtilization: 57}");
+    let server = start_and_overload(demo);
+    assert_eq!(share(&server, "taken", BUSY), 0.0);
+    let problem = format!("problem    cluster-1: {BUSY} is overloaded, and no other cluster takes its clients\n");
+    assert_contains(&command(&server.demo, &["status"]), &[&problem]);
+    assert_contains(
+        &command(&server.demo, &["explain", BUSY_SERVICE]),
+        &["overloaded, but nobody takes its clients: no other cluster that this client may use shows room"],
+    );
+}
+
+#[test]
+fn an_annotation_that_names_a_missing_autoscaler_is_a_problem() {
+    let demo = Demo::with_busy_service();
+    edit_busy_service(&demo, 2, "metadata: {", "metadata: {annotations: {signpost.dev/autoscaler: gone}, ");
+    let server = DemoServer::start(demo, &[]);
+    let reason = "the autoscaler gone, which signpost.dev/autoscaler names, does not exist";
+    wait_for("the problem", DEADLINE, || {
+        let problems = get_json(&server, "/status")["clusters"][1]["problems"].clone();
+        check_equal(problems, json!([format!("Service {BUSY} has no load: {reason}")]))
+    });
+    assert_contains(
+        &explain_offline(&server.demo, BUSY_SERVICE),
+        &[&format!("cluster-2: none for {BUSY}: {reason}\n")],
+    );
+}
+
+#[test]
+fn the_demo_passes_half_of_the_answers_on_as_the_readme_says() {
+    let demo = Demo::with_busy_service();
+    assert_contains(
+        &explain_offline(&demo, BUSY_SERVICE),
+        &[
+            "band 1: own cluster; overloaded, passes 50 % of its answers on to cluster-3",
+            &format!("load       cluster-1: 1.60 for {BUSY}, 2 of 2 pods ready, from the autoscaler busy-service\n"),
+        ],
+    );
+    assert!(!explain_offline(&demo, SERVICE).contains("load"), "a name without any autoscaler has no such lines");
+}
+
+#[test]
+fn explain_says_why_autoscalers_do_not_count() {
+    let sticky = Demo::with_busy_service();
+    for cluster in 1..=3 {
+        edit_busy_service(&sticky, cluster, "spec:\n", "spec:\n  sessionAffinity: ClientIP\n");
     }
-    Ok(false)
+    assert_contains(&explain_offline(&sticky, BUSY_SERVICE), &["autoscalers do not count with session affinity"]);
+
+    let shares = Demo::with_busy_service();
+    shares.edit_config("    ttl: 180\n", "    order: [{cluster-1: 50, cluster-3: 50}]\n");
+    assert_contains(&explain_offline(&shares, BUSY_SERVICE), &["autoscalers do not count in a group with shares"]);
+
+    let off = Demo::with_busy_service();
+    off.edit_config("zones:", "zones:\n  - {name: off.test, schema: federation, autoscalers: false}");
+    assert_contains(&explain_offline(&off, "busy-service.my-namespace.off.test"), &["has `autoscalers: false`"]);
 }
 
 #[test]
-fn a_cluster_with_full_load_sheds_some_of_its_clients() {
-    let server = DemoServer::start(Demo::new(), &[]);
-    assert_eq!(sheds_clients(&server), Ok(false));
-    let path = server.demo.manifest(1, "my-service.yaml");
-    let manifest = fs::read_to_string(&path).expect("the demo has this file");
-    let annotated = |load: &str| {
-        let text =
-            manifest.replacen("metadata:", &format!("metadata:\n  annotations: {{signpost.dev/load: '{load}'}}"), 1);
-        assert_ne!(text, manifest);
-        fs::write(&path, text).expect("the test directory is writable");
+fn published_loads_move_clients() {
+    let of_service = |load| service_load("my-service", "my-namespace", load);
+    let of_cluster = |load: f64| {
+        let object = "apiVersion: signpost.dev/v1alpha1\nkind: ClusterLoad\nmetadata: {name: cluster}";
+        format!("{object}\nspec: {{load: {load}, validForSeconds: 3600}}\n")
     };
-    // An invalid load causes a warning and has no effect.
-    annotated("7");
-    wait_for("a warning is logged", DEADLINE, || {
-        server.find_log_line(&["signpost.dev/load", "\\\"7\\\"", "not a number from 0 to 1"])
-    });
-    assert_eq!(sheds_clients(&server), Ok(false));
-    annotated("1.0");
-    wait_for("some answers list another cluster first", DEADLINE, || match sheds_clients(&server) {
-        Ok(true) => Ok(()),
-        Ok(false) => Err("the own cluster is always first".to_owned()),
-        Err(error) => Err(error),
-    });
-    assert_eq!(server.metric("signpost_backends_shedding"), 1.0);
-    assert_eq!(server.metric("signpost_backends_overloaded"), 0.0);
-    // External clients are not affected: for them, all clusters are in one band.
-    let mut seen = server.external().address_set(SERVICE, "A").expect("an answer");
-    seen.sort_unstable();
-    let mut all = sorted_addresses(&EXTERNAL);
-    all.sort_unstable();
-    assert_eq!(seen, all);
-}
+    for (name, [room, invalid, full]) in
+        [("my-namespace/my-service", [0.1, 7.0, 1.0].map(of_service)), ("*", [0.1, 7.0, 1.0].map(of_cluster))]
+    {
+        let demo = Demo::new();
+        fs::write(demo.manifest(2, "load.yaml"), room).expect("the test directory is writable");
+        let server = DemoServer::start(demo, &[]);
+        let path = server.demo.manifest(1, "load.yaml");
+        fs::write(&path, invalid).expect("the test directory is writable");
+        wait_for("a warning is logged", DEADLINE, || {
+            server.find_log_line(&["load.yaml:", "spec.load: \\\"7\\\" is not a number"])
+        });
+        assert!(!passes_clients_on(&server), "{name}");
 
-#[test]
-fn load_objects_shed_clients() {
-    let server = DemoServer::start(Demo::new(), &[]);
-    let path = server.demo.manifest(1, "load.yaml");
-    let write = |text: &str| fs::write(&path, text).expect("the test directory is writable");
-    let service = |spec: &str| {
-        let name = "my-service";
-        let namespace = "my-namespace";
-        format!(
-            "apiVersion: signpost.dev/v1alpha1\nkind: ServiceLoad\n\
-             metadata: {{name: {name}, namespace: {namespace}}}\nspec: {spec}\n"
-        )
-    };
-    write(&service("{load: 7}"));
-    wait_for("a warning is logged", DEADLINE, || {
-        server.find_log_line(&[
-            "load.yaml:4",
-            "ServiceLoad my-namespace/my-service",
-            "spec.load: \\\"7\\\" is not a number",
-        ])
-    });
-    assert_eq!(sheds_clients(&server), Ok(false));
-    write(&service("{load: 1, validForSeconds: 5}"));
-    let shedding = |want: f64| match server.metric("signpost_backends_shedding") {
-        got if got == want => Ok(()),
-        got => Err(format!("{got} backends shed clients")),
-    };
-    wait_for("one backend sheds clients", DEADLINE, || shedding(1.0));
-    assert_eq!(sheds_clients(&server), Ok(true));
-    let all = "apiVersion: signpost.dev/v1alpha1\nkind: ClusterLoad\nmetadata: {name: cluster}\nspec: {load: 0.9}\n";
-    write(&format!("{}---\n{all}", service("{load: 0.1}")));
-    wait_for("the whole cluster also sheds clients", DEADLINE, || shedding(2.0));
+        fs::write(&path, full).expect("the test directory is writable");
+        wait_for_overload(&server, name);
+        assert!(share(&server, "taken", name) > 0.07, "{name}");
+        wait_for("moved answers", DEADLINE, || check_equal(passes_clients_on(&server), true));
+    }
 }

@@ -12,6 +12,7 @@ mod directives;
 mod dnssec;
 mod dump;
 mod explain;
+mod forecast;
 mod hosts;
 mod invalid_manifests;
 mod load;

@@ -39,7 +39,7 @@ fn unknown_names_are_servfail() {
     server.find_log_line(&["WARN", "not synced in time", "cluster-4"]).expect("one warning names the cluster");
     assert_eq!(server.metric(r#"signpost_cluster_synced{cluster="cluster-4"}"#), 0.0);
     let (_, status) = server.admin("/status").expect("the admin server answers");
-    assert!(status.contains("cannot read EndpointSlices, Services: "), "{status}");
+    assert!(status.contains("cannot read EndpointSlices, HorizontalPodAutoscalers, Services: "), "{status}");
     wait_for("the failure is counted", DEADLINE, || {
         match server.metric(r#"signpost_source_errors_total{cluster="cluster-4",reason="connect"}"#) {
             n if n >= 1.0 => Ok(()),

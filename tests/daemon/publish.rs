@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
-use signpost_testkit::demo::start_resolver;
+use signpost_testkit::demo::{DEADLINE, service_load, start_resolver};
 use signpost_testkit::signpost::program;
-use signpost_testkit::{loopback, repository};
+use signpost_testkit::{check_equal, loopback, repository, wait_for};
 
 /// Runs `signpost publish`. Returns its standard output, or its standard error if it fails.
 fn publish(config: &Path, options: &[&str]) -> Result<String, String> {
@@ -42,6 +42,11 @@ type Member<'a> = (&'a str, &'a str, &'a str);
 
 /// Returns the summary for the zone `z` and the clusters c1, c2 and so on. `zone` and `sections` are further settings.
 fn dry_run(zone: &str, sections: &str, members: &[Member<'_>]) -> Vec<String> {
+    dry_run_with_loads(zone, sections, members, &[])
+}
+
+/// Returns the summary like [`dry_run`]. The first clusters have ServiceLoads with these `loads`.
+fn dry_run_with_loads(zone: &str, sections: &str, members: &[Member<'_>], loads: &[f64]) -> Vec<String> {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let write = |file: &str, text: &str| fs::write(directory.path().join(file), text).expect("a writable directory");
     let mut config = format!("zones: [{{name: z, {zone}}}]\n{sections}\nclusters:\n");
@@ -53,6 +58,9 @@ fn dry_run(zone: &str, sections: &str, members: &[Member<'_>]) -> Vec<String> {
              spec: {{type: LoadBalancer, ports: [{{port: 80}}]}}\nstatus: {{loadBalancer: {{ingress: [{ingress}]}}}}\n"
         );
         write(&format!("c{number}/web.yaml"), &service);
+    }
+    for (number, load) in (1..).zip(loads) {
+        write(&format!("c{number}/load.yaml"), &service_load("web", "shop", *load));
     }
     write(
         "override.zone",
@@ -115,7 +123,7 @@ fn names_without_addresses_and_those_of_the_zone_file_are_not_published() {
 }
 
 #[test]
-fn weights_are_scaled_to_255_and_fall_with_load() {
+fn weights_are_scaled_to_255() {
     let members = [("weight: 1000", "", IP[0]), ("weight: 500", "", IP[1]), ("weight: 1", "", IP[2])];
     let expected = [
         "web.shop.z 30 A c1 aws/weight 255 104.16.1.1",
@@ -123,8 +131,22 @@ fn weights_are_scaled_to_255_and_fall_with_load() {
         "web.shop.z 30 A c3 aws/weight 1 104.16.3.1",
     ];
     assert_eq!(with_routing("route53-weighted", &members), expected);
-    let loaded = with_routing("route53-weighted", &[("", "signpost.dev/load: '0.9'", IP[0]), ("", "", IP[1])]);
-    assert_eq!(loaded, ["web.shop.z 30 A c1 aws/weight 90 104.16.1.1", "web.shop.z 30 A c2 aws/weight 100 104.16.2.1"]);
+}
+
+#[test]
+fn a_published_load_lowers_the_weight_only_if_another_cluster_has_room() {
+    let sections = "publish: {cluster: hub, routing: route53-weighted}";
+    let members = [("", "", IP[0]), ("", "", IP[1])];
+    let unloaded = dry_run("", sections, &members);
+    assert_eq!(dry_run_with_loads("", sections, &members, &[1.0]), unloaded);
+    assert_eq!(dry_run_with_loads("", sections, &members, &[1.0, 0.8]), unloaded);
+
+    // The load 0.75 becomes 1.10, so the second cluster takes 40 % of the offers. A dry run can end before the first step.
+    wait_for("a lower weight", DEADLINE, || {
+        let loaded = dry_run_with_loads("", sections, &members, &[1.0, 0.75]);
+        let expected = ["web.shop.z 5 A c1 aws/weight 97 104.16.1.1", "web.shop.z 5 A c2 aws/weight 100 104.16.2.1"];
+        check_equal(loaded, expected.map(str::to_owned).to_vec())
+    });
 }
 
 #[test]

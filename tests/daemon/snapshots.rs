@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::Path;
 
+use serde_json::json;
 use signpost::files::snapshot::{self, SnapshotDraft};
 use signpost_core::model::Label;
 use signpost_testkit::client::DnsClient;
@@ -273,4 +274,51 @@ fn an_unwritable_state_directory_is_reported() {
         log if log.contains("state.directory: the state directory") && log.contains("is not a directory") => Ok(()),
         log => Err(log),
     });
+}
+
+/// A new process has no other source than the snapshots for the share, the autoscalers, and the age of their status.
+#[test]
+fn an_overloaded_cluster_passes_clients_on_from_the_first_answer_after_a_restart() {
+    let federation = ThreeClusters::with_services();
+    let report_cpu = |cluster: usize, percent: u32| {
+        let cpu = json!({"name": "cpu", "current": {"averageUtilization": percent}});
+        let autoscaler = json!({
+            "metadata": {"name": "shop", "namespace": "n"},
+            "spec": {"scaleTargetRef": {"name": "shop"}, "maxReplicas": 9},
+            "status": {"currentReplicas": 1, "currentMetrics": [{"type": "Resource", "resource": cpu}]},
+        });
+        federation.apis[cluster - 1].put(ObjectKind::Autoscaler, autoscaler);
+    };
+    // One query shows the move with a probability of a fifth, so 200 queries do not miss it.
+    let moves_clients = |signpost: &Signpost| {
+        for _ in 0..200 {
+            let reply = DnsClient::at(signpost.ports.internal).query(&format!("shop.n.{ZONE}"), "A")?;
+            if reply.addresses().first().is_some_and(|first| first.to_string() == address(2, 2)) {
+                return Ok(());
+            }
+        }
+        Err("the own cluster is always first".to_owned())
+    };
+    for cluster in [1, 2] {
+        federation.apis[cluster - 1].set_installed(ObjectKind::Autoscaler, true);
+        report_cpu(cluster, 10);
+    }
+    let signpost = federation.start();
+    for api in &federation.apis[..2] {
+        wait_for("a watch of autoscalers", DEADLINE, || {
+            check_equal(api.request_count(ApiRequest::Watch(ObjectKind::Autoscaler)) > 0, true)
+        });
+    }
+    report_cpu(2, 20);
+    // If the room arrived after the overload, it would only count from the next step on. A later change gives it time.
+    federation.set_addresses(2);
+    expect_answer(&signpost, "shop", "NOERROR", &CLUSTERS.map(|cluster| address(cluster, 2)));
+    report_cpu(1, 160);
+    wait_for("moved answers", 2 * DEADLINE, || moves_clients(&signpost));
+    signpost.stop();
+
+    federation.run_only(&[]);
+    let signpost = federation.start();
+    assert_eq!(moves_clients(&signpost), Ok(()));
+    signpost.stop();
 }

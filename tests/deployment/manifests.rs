@@ -80,11 +80,12 @@ fn rights(cluster: &Cluster, account: &str, namespace: &str) -> BTreeSet<String>
 }
 
 /// Permissions that all accounts of the server have in every namespace.
-const READ_RIGHTS: [&str; 15] = [
+const READ_RIGHTS: [&str; 16] = [
     "clusterloads.signpost.dev [] [] [list watch]",
     "endpointslices.discovery.k8s.io [] [] [list watch]",
     "gateways.gateway.networking.k8s.io [] [] [list watch]",
     "grpcroutes.gateway.networking.k8s.io [] [] [list watch]",
+    "horizontalpodautoscalers.autoscaling [] [] [list watch]",
     "httproutes.gateway.networking.k8s.io [] [] [list watch]",
     "ingresses.networking.k8s.io [] [] [list watch]",
     "listenersets.gateway.networking.k8s.io [] [] [list watch]",

@@ -84,7 +84,7 @@ pub const PAGES: &[(&str, &[Step])] = &[
     ("docs/zones.md", DNSSEC),
     ("docs/migration.md", migration::STEPS),
     ("docs/traffic.md", ORDER),
-    ("docs/traffic.md", LOAD),
+    ("docs/capacity.md", LOAD),
     ("docs/voting.md", PROBES),
     ("docs/voting.md", VOTING),
     ("docs/directives.md", DIRECTIVES),
@@ -222,8 +222,6 @@ const ORDER: &[Step] = &[
 ];
 
 const LOAD: &[Step] = &[
-    Step::command("config/publish-load.sh berlin shop cart hpa")
-        .check_output(|w, _| check_equal(published_load(w)?, 0.3)),
     Step::command(
         "config/publish-load.sh berlin shop cart prometheus http://prometheus:9090 \
          'sum(rate(http_requests_total{service=\"cart\"}[1m])) / 2000'",

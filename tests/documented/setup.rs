@@ -65,7 +65,6 @@ impl Environment {
             install_shop(cluster, address);
             cluster.kubectl(&["label", "node", NODE, &format!("topology.kubernetes.io/region={region}")]);
         }
-        create_autoscaler(&clusters[0]);
         let tunnels = connect(&machine, &clusters);
         for (name, script) in [("cargo", CARGO), ("make", MAKE)] {
             let path = format!("/usr/local/bin/{name}");
@@ -98,21 +97,6 @@ fn connect(machine: &Machine, clusters: &[Cluster]) -> Vec<Tunnel> {
     let merge = "cd /root/.kube && KUBECONFIG=berlin:oregon:tokyo kubectl config view --flatten >config";
     machine.run(merge).expect("kubectl merges the kubeconfigs");
     tunnels
-}
-
-/// Creates a HorizontalPodAutoscaler for `cart` that publishes a load of 0.3: 6 of 10 pods run, at half of
-/// their target.
-fn create_autoscaler(cluster: &Cluster) {
-    cluster.apply(
-        "apiVersion: autoscaling/v2\nkind: HorizontalPodAutoscaler\nmetadata: {name: cart, namespace: shop}\nspec:\n\
-         \x20 scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: cart}\n\
-         \x20 maxReplicas: 10\n\
-         \x20 metrics: [{type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: 80}}}]\n",
-    );
-    let status = r#"{"status": {"currentReplicas": 6, "desiredReplicas": 6, "conditions": [], "currentMetrics": [
-        {"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": 40, "averageValue": "1"}}}
-    ]}}"#;
-    cluster.kubectl(&["-n", "shop", "patch", "hpa", "cart", "--subresource=status", "--type=merge", "-p", status]);
 }
 
 /// Starts a Prometheus on the machine in which `cart` has 100 requests per second.

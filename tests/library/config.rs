@@ -382,6 +382,7 @@ limits: {udpWorkers: 3, udpReceiveBuffer: 65536, tcpConnections: 20, tcpIdle: 15
         directive_namespace: Some(label("ops")),
         mcs: false,
         hosts: false,
+        autoscalers: true,
         listed: false,
     };
     assert_eq!(config.cluster_secrets, Some(expected));

@@ -1,5 +1,6 @@
 //! Streams between a sender and a reader, without sockets and with simulated time.
 
+mod autoscalers;
 mod budget;
 mod sender;
 
@@ -54,6 +55,10 @@ const VERSIONS: &str = "
   gateway: {spec: {listeners: {allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {a: b}}}}}}}
   namespace: {metadata: {labels: {a: b}}}
 - {other: {kind: ServiceExport}, other/b: {kind: ServiceImport, spec: {ips: [10.9.0.1], ports: [{port: 80}]}}}
+- other:
+    kind: HorizontalPodAutoscaler
+    spec: {scaleTargetRef: {name: web}, maxReplicas: 9}
+    status: {currentReplicas: 2, currentMetrics: [{type: Resource, resource: {name: cpu, current: {averageUtilization: 40}}}]}
 - other: {kind: ServiceLoad, spec: {load: 0.9}}
   other/b: {kind: ConfigMap, metadata: {namespace: signpost}, data: {action: drain, service: shop/b, from: '2026-01-01T00:00:00Z', over: 1m}}
 ";
@@ -228,6 +233,8 @@ static ALL_LINES: LazyLock<String> = LazyLock::new(|| {
     let (mut sender, mut stream) = new_sender(Vec::new());
     let last = [Update::Delete(POOL[0].kind(), POOL[0].key()), ballot("r1")];
     POOL.iter().cloned().map(Update::Apply).chain(last).for_each(|update| sender.apply(START, Some(update)));
+    // Autoscalers follow in the next batch.
+    sender.apply(START + signpost_core::load::STEP_INTERVAL, None);
     read_all(&mut stream) + "{\"heartbeat\":{\"contactAgeMs\":1}}\n"
 });
 

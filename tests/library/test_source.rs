@@ -60,6 +60,7 @@ pub fn cluster(name: &str, file: &tempfile::NamedTempFile) -> settings::ClusterC
         acme: None,
         mcs: false,
         hosts: false,
+        autoscalers: false,
         is_shared: false,
     }
 }

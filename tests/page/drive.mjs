@@ -125,7 +125,7 @@ async function testWindow(tab, isFirst, isFull) {
         (await page.$eval('#list button', node => node.getAttribute('aria-expanded'))) === 'true',
         `${tab.name}: the button reports the open service`,
     );
-    await tab.has('the load', '.detail tbody tr', '82 %');
+    await tab.has('the load', '.detail tbody tr', '0.70');
     await tab.has('the verdict on an endpoint that answers', '.detail tbody tr', 'up');
     await tab.has('the verdict on an endpoint that does not', '.detail tbody tr', 'down');
     await tab.has('a vote', '.detail tbody tr', 'this instance: down');

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use signpost_testkit::browser::modules;
+use signpost_testkit::demo::service_load;
 use signpost_testkit::helper_process::start_backend;
 use signpost_testkit::namespace::NetworkNamespace;
 use signpost_testkit::process::command_in;
@@ -50,10 +51,10 @@ fn manifests(cluster: usize) -> String {
         let outside = format!("{}.{}.{last}", 16 + cluster, n / 250);
         text += &service(cluster, namespace, &name, &inside, &outside, UNPROBED);
     }
-    let load = if cluster == 1 { "signpost.dev/load: '0.82'" } else { "" };
-    text += &service(cluster, "shop", "cart", "0.1", &format!("16.{cluster}.1"), load);
-    let load = if cluster == 2 { ", signpost.dev/load: '0.93'" } else { "" };
-    text += &service(cluster, "shop", "loaded", "0.2", &format!("16.{cluster}.2"), &format!("{UNPROBED}{load}"));
+    text += &service(cluster, "shop", "cart", "0.1", &format!("16.{cluster}.1"), "");
+    text += &service_load("cart", "shop", 0.5);
+    text += &service(cluster, "shop", "loaded", "0.2", &format!("16.{cluster}.2"), UNPROBED);
+    text += &service_load("loaded", "shop", if cluster == 2 { 1.0 } else { 0.5 });
     text += &service(cluster, "shop", "unready", "0.3", &format!("16.{cluster}.3"), UNPROBED);
     writeln!(
         text,

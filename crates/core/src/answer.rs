@@ -21,6 +21,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use cookie::{CookieStanding, ResponseCookie};
+pub(crate) use explain::expected_moves;
 pub use explain::{CandidateExplanation, CandidateView, ServiceExplanation, explain_service, has_service_name};
 use fast_path::FastAnswer;
 pub use outcome::{AnswerOutcome, RcodeClass, ResponseAction, ResponseClass, ViewClass};

@@ -16,7 +16,8 @@
 //! | `clusters`, `unsynced` | state of whole clusters, and the time limit for their first sync |
 //! | `overrides` | directives, health, waits and load, which modify services on their way to the table |
 //! | `balancer_names`, `own_targets` | addresses of load balancers that only have host names |
-//! | `load_reports` | ServiceLoad and ClusterLoad objects |
+//! | `overloads` | steps of the rule for load, and reports of overloaded clusters |
+//! | `forecast` | effect that the loss of clusters would have on their names |
 //! | `compilation`, `backlog` | queues of the services whose table entries are outdated |
 //! | `updater` | writes to the table |
 //! | `failovers`, `notes`, `limits`, `metrics` | reports for the history, the log and Prometheus |
@@ -27,11 +28,12 @@ mod clusters;
 mod compilation;
 mod event;
 mod failovers;
+mod forecast;
 mod limits;
-mod load_reports;
 mod metrics;
 mod name_waits;
 mod notes;
+mod overloads;
 mod overrides;
 mod own_targets;
 mod unsynced;
@@ -55,22 +57,23 @@ pub use self::compilation::PendingWork;
 use self::compilation::{Compilation, SERVICES_PER_TURN};
 pub use self::event::{Action, Event, NewSettings, RestoredCluster};
 use self::failovers::OpenEvent;
+pub use self::forecast::{Doubt, LossVerdict, NameForecast, ReadyPods, Shortage, WorkUnit};
 use self::limits::{LimitWarnings, limit_notes};
-use self::load_reports::LoadReportChanges;
 pub use self::metrics::write_metrics;
 pub use self::notes::{Notes, note_sentence};
+pub use self::overloads::Overload;
+use self::overloads::Overloads;
 use self::overrides::Overrides;
-pub use self::overrides::backend_shedding;
 use self::unsynced::{UnsyncedSources, is_synced};
 use self::updater::TableUpdater;
-use crate::directives::{DirectiveChanges, DirectiveEffect, DirectiveTracker};
+use crate::directives::{DirectiveChanges, DirectiveEffect, DirectiveSubject, DirectiveTracker};
 use crate::dns::zonefile::ZoneData;
 use crate::health::{AddressState, HealthEffects, HealthMonitor, SavedHealth, SavedWait, WaitEffects, WaitTracker};
 use crate::index::{
     ClusterPolicy, Index, IndexChanges, LimitExceeded, Object, ObjectKey, ObjectKind, SlicePolicy, Store, Update,
 };
 use crate::latency::LatencyTracker;
-use crate::load::{LoadSubject, LoadTracker};
+use crate::load::{LoadTracker, SavedLoads};
 use crate::model::health::{Ballot, ProbedAddress};
 use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Label, Moment, Reason};
 use crate::pacing::yield_if_due;
@@ -94,6 +97,7 @@ pub struct Control {
     publisher: Publisher,
     /// Failovers and recoveries that are not reported yet.
     open_events: Vec<OpenEvent>,
+    overloads: Overloads,
     limit_warnings: LimitWarnings,
     /// Actions that the current event has caused so far.
     actions: Vec<Action>,
@@ -130,6 +134,7 @@ impl Control {
             compilation: Compilation::default(),
             publisher,
             open_events: Vec::new(),
+            overloads: Overloads::default(),
             limit_warnings: LimitWarnings::default(),
             actions: Vec::new(),
         };
@@ -158,6 +163,7 @@ impl Control {
                 self.clusters.set_held_by_peer(cluster, count);
                 self.check_held_readiness(cluster);
             }
+            Event::AutoscalerStatusAge(cluster, age) => self.overrides.loads.set_last_status_change(cluster, age, now),
             Event::Restored(cluster, snapshot) => self.restore(cluster, snapshot),
             Event::ProbeResults(updates) => self.update_health(|health| {
                 for update in &updates {
@@ -173,7 +179,6 @@ impl Control {
             Event::WallClock(time) => self.wall_clock = (time, now),
             Event::Timeout => {
                 self.tick_index();
-                self.tick_loads();
                 self.tick_directives();
                 self.tick_latency();
                 self.start_due_work();
@@ -187,6 +192,7 @@ impl Control {
         self.apply_health_effects();
         self.apply_wait_effects();
         self.record_failovers();
+        self.record_overloads();
         if let Some(changes) = self.publisher.take_changes() {
             self.actions.push(Action::Publish(changes));
         }
@@ -217,12 +223,13 @@ impl Control {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Handles the deadlines of health checks, waits, lookups, first syncs and repeated lists.
+    /// Handles the deadlines of health checks, waits, loads, lookups, first syncs and repeated lists.
     fn start_due_work(&mut self) {
         // Ballots must also be sent and expire while constant updates leave the driver no time for timeouts.
         let now = self.now;
         self.update_health(|health| health.tick(now));
         self.overrides.waits.tick(now);
+        self.tick_loads();
         self.actions.extend(self.overrides.hostnames.tick(self.now).into_iter().map(Action::Resolve));
         self.unsynced.check(self.now, &self.index, &mut self.publisher);
         self.clusters.request_relists(now, &self.index, self.publisher.config(), &mut self.actions);
@@ -363,22 +370,6 @@ impl Control {
         }
     }
 
-    fn apply_load(&mut self, cluster: ClusterId, update: Update) {
-        let limit = self.config().limits.objects_per_cluster as usize;
-        let kind = update.kind();
-        let LoadReportChanges { changed_subjects, exceeded_limit } =
-            self.overrides.load_reports.apply(cluster, update, &mut self.overrides.loads, limit, self.now);
-        self.updater().apply_shedding_changes(changed_subjects);
-        if exceeded_limit {
-            self.warn_of_limit(cluster, LimitExceeded::Objects(kind));
-        }
-    }
-
-    fn tick_loads(&mut self) {
-        let changed = self.overrides.loads.tick(self.now);
-        self.updater().apply_shedding_changes(changed);
-    }
-
     /// Counts a ballot that was just written. Lists are ignored, because they do not show the age of a ballot.
     /// Deletions are ignored, because ballots expire.
     fn apply_ballot(&mut self, cluster: ClusterId, update: Update) {
@@ -463,14 +454,14 @@ impl Control {
                 self.log_directive_effect(&subject);
             }
             match subject {
-                LoadSubject::Service(cluster, key) => {
+                DirectiveSubject::Service(cluster, key) => {
                     // A directive for a Service also applies to the host names that route to it.
                     if let Some(service) = key.as_service() {
                         changed_services.extend(self.index.hosts_of_service(cluster, service).map(FederatedKey::Host));
                     }
                     changed_services.insert(key);
                 }
-                LoadSubject::Cluster(cluster) => {
+                DirectiveSubject::Cluster(cluster) => {
                     self.overrides.publish_cluster(&mut self.publisher, cluster);
                     self.compilation.queue_all_sets(&self.publisher);
                 }
@@ -480,10 +471,10 @@ impl Control {
         self.queue_services(services, None);
     }
 
-    fn log_directive_effect(&self, subject: &LoadSubject) {
+    fn log_directive_effect(&self, subject: &DirectiveSubject) {
         let (cluster, service) = match subject {
-            LoadSubject::Cluster(cluster) => (*cluster, None),
-            LoadSubject::Service(cluster, key) => (*cluster, Some(key)),
+            DirectiveSubject::Cluster(cluster) => (*cluster, None),
+            DirectiveSubject::Service(cluster, key) => (*cluster, Some(key)),
         };
         let DirectiveEffect { drained, forced_up, short_ttl, .. } = self.overrides.directives.effect(subject);
         let effect = match (forced_up, drained, short_ttl) {
@@ -501,7 +492,8 @@ impl Control {
 impl Control {
     /// Loads a cluster's snapshot, and writes its services to the table. The cluster then counts as synced.
     fn restore(&mut self, cluster: ClusterId, snapshot: RestoredCluster) {
-        let RestoredCluster { written, was_unresponsive, hostnames, objects, overdue, health, waits } = snapshot;
+        let RestoredCluster { written, was_unresponsive, hostnames, mut objects, overdue, health, waits, loads } =
+            snapshot;
         self.restore_health(cluster, health);
         let name = self.cluster_name(cluster).clone();
         let clock = self.clock();
@@ -513,7 +505,8 @@ impl Control {
 
         let mut kinds = self.config().cluster(cluster).kinds();
         kinds.retain(|kind| is_in_snapshots(*kind));
-        let (directives, objects) = objects.into_iter().partition(|object| object.kind() == ObjectKind::Directive);
+        let directives = objects.extract_if(.., |object| object.kind() == ObjectKind::Directive).collect();
+        let autoscalers = objects.extract_if(.., |object| object.kind() == ObjectKind::Autoscaler).collect();
         // Directives are only used if the source will update them.
         let directives = if kinds.contains(&ObjectKind::Directive) { directives } else { Vec::new() };
         self.clusters.set_restored(cluster, kinds, written, was_unresponsive, &mut self.publisher);
@@ -523,6 +516,11 @@ impl Control {
         );
         for changes in self.index.restore(cluster, objects, &overdue, self.now) {
             self.queue_changes(IndexChanges { synced: None, ..changes });
+        }
+        self.overrides.loads.restore(cluster, loads, written, self.now, clock);
+        if ObjectKind::Autoscaler.is_read_from(self.config().cluster(cluster)) {
+            let kind = ObjectKind::Autoscaler;
+            self.apply_load(cluster, Update::Reset { kind, objects: autoscalers, keep: Vec::new() });
         }
         self.compile_all();
 
@@ -665,6 +663,7 @@ impl Control {
         self.apply_health_effects();
         self.compile_all();
         self.forget_hostnames();
+        self.overloads.mark_outdated();
         self.record_reconfiguration(&served_names);
     }
 
@@ -684,6 +683,7 @@ impl Control {
                     state.apply_to(cluster, table);
                     self.overrides.publish_cluster(table, cluster);
                 }
+                self.overrides.publish_cluster_loads(table, self.now);
                 services.for_each(|service| {
                     let notes = self.overrides.publish(table, &self.index, &service.key, Some(service), self.now);
                     // Unchanged notes were already logged with the old configuration.
@@ -712,13 +712,13 @@ impl Control {
         }
     }
 
-    /// Brings the record table up to date with all changes. Reported loads take full effect at once, without smoothing.
+    /// Brings the record table up to date with all changes. The present loads take their full effect at once.
     pub fn settle(&mut self) {
-        // Compilation finds the loads in annotations.
+        // Compilation finds the annotations that name autoscalers.
         self.compile_all();
-        let changed = self.overrides.loads.converge(self.now);
-        self.updater().apply_shedding_changes(changed);
+        self.settle_loads();
         self.compile_all();
+        self.record_overloads();
     }
 }
 
@@ -726,6 +726,11 @@ impl Control {
 impl Control {
     pub fn config(&self) -> &Arc<Config> {
         self.publisher.config()
+    }
+
+    /// Returns the time of the last event.
+    pub fn now(&self) -> Moment {
+        self.now
     }
 
     pub fn index(&self) -> &Index {
@@ -736,18 +741,12 @@ impl Control {
     pub fn stores(&self, cluster: ClusterId, kind: ObjectKind, key: &ObjectKey) -> bool {
         match kind.spec().store {
             Store::Index(_) => self.index.contains(cluster, kind, key),
-            Store::Loads => self.overrides.load_reports.contains(cluster, key) || self.sheds_load(cluster, key),
+            Store::Loads => self.overrides.loads.contains(cluster, kind, key),
             Store::Directives => self.overrides.directives.contains(cluster, key),
             Store::Votes => false,
             // The owner of the state machine keeps these updates, and ignores their deletion.
             Store::Acme => true,
         }
-    }
-
-    /// Reports whether the Service `key` sheds load. That ends only gradually after the deletion of its report.
-    fn sheds_load(&self, cluster: ClusterId, key: &ObjectKey) -> bool {
-        let Some(service) = key.to_service_key() else { return false };
-        self.overrides.loads.service_shedding(cluster, &service.into()).fraction > 0
     }
 
     pub fn cluster(&self, cluster: ClusterId) -> &TrackedCluster {
@@ -779,6 +778,11 @@ impl Control {
     /// Returns the waits of a cluster for its snapshot.
     pub fn saved_waits(&self, cluster: ClusterId) -> Vec<SavedWait> {
         self.overrides.waits.save(self.cluster_name(cluster), self.now, self.clock())
+    }
+
+    /// Returns the shares that a cluster passes on, for its snapshot.
+    pub fn saved_loads(&self, cluster: ClusterId, now: Moment) -> SavedLoads {
+        self.overrides.loads.save(cluster, now, self.clock_at(now))
     }
 
     pub fn hostnames(&self) -> &BalancerNameTracker {

@@ -17,7 +17,6 @@ use jiff::Timestamp;
 use siphasher::sip::SipHasher;
 
 use crate::index::{Object, ObjectKey, Update};
-use crate::load::{LoadSubject, Shedding};
 use crate::model::directive::{Directive, DirectiveAction};
 use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Moment};
 use crate::table::MIN_TTL;
@@ -28,12 +27,19 @@ pub const MAX_DIRECTIVES_PER_CLUSTER: usize = 1_000;
 const SHIFT_STEPS: u32 = 50;
 const MIN_STEP_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Cluster, or service in a cluster, to which a directive applies.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum DirectiveSubject {
+    Cluster(ClusterId),
+    Service(ClusterId, FederatedKey),
+}
+
 /// Combined effect of operators' directives (such as drains) on a cluster or on its backend of one service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DirectiveEffect {
     /// Other clusters come first in all answers. The backend is still returned if the service has no others.
     pub drained: bool,
-    /// Share of the answers that list other clusters first, in 1/255.
+    /// Share of the answers that a gradual drain gives to other clusters, in 1/255.
     pub shifted_share: u8,
     /// The addresses count as up, whatever probes and votes say.
     pub forced_up: bool,
@@ -42,11 +48,6 @@ pub struct DirectiveEffect {
 }
 
 impl DirectiveEffect {
-    /// Returns the share of answers that a gradual drain moves to other clusters, as a load-shedding value.
-    pub fn shedding(self) -> Shedding {
-        Shedding { fraction: self.shifted_share, overloaded: false }
-    }
-
     /// Combines the effect on a cluster's backend with the effect on the whole cluster.
     fn combined_with(self, cluster: DirectiveEffect) -> DirectiveEffect {
         DirectiveEffect {
@@ -63,7 +64,7 @@ impl DirectiveEffect {
 pub enum DirectivePhase {
     /// The start time is in the future.
     Scheduled,
-    /// A gradual drain or undrain is in progress. The value is the share of answers that list other clusters first, in 1/255.
+    /// A gradual drain or undrain is in progress. The value is the share of answers that go to other clusters, in 1/255.
     Shifting(u8),
     Active,
     Over,
@@ -107,7 +108,7 @@ pub struct DirectiveTracker {
     /// Time before a directive removes a backend from answers, during which those answers already have a short TTL.
     lead_time: Duration,
     scheduled: HashMap<ClusterId, BTreeMap<ObjectKey, ScheduledDirective>>,
-    effects: HashMap<LoadSubject, DirectiveEffect>,
+    effects: HashMap<DirectiveSubject, DirectiveEffect>,
     /// True if a single name is drained in at least one cluster.
     has_drains: bool,
     /// Next time at which any directive changes its phase, or a gradual drain takes its next step.
@@ -118,8 +119,8 @@ pub struct DirectiveTracker {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DirectiveChanges {
     /// Clusters and backends on which the effect of directives has changed by more than a cluster's shifted share.
-    pub changed_subjects: Vec<LoadSubject>,
-    /// Clusters whose gradual drain has advanced, so that a different share of answers lists other clusters first. The
+    pub changed_subjects: Vec<DirectiveSubject>,
+    /// Clusters whose gradual drain has advanced, so that a different share of answers goes to other clusters. The
     /// record table stores this share once per cluster, so no service's entry has to be rebuilt.
     pub shifted_clusters: Vec<ClusterId>,
     /// True if `force-up` has begun or ended for a whole cluster, which changes the table entries of all its names.
@@ -145,10 +146,10 @@ impl ScheduledDirective {
         ScheduledDirective { from, until, directive }
     }
 
-    fn subject(&self, cluster: ClusterId) -> LoadSubject {
+    fn subject(&self, cluster: ClusterId) -> DirectiveSubject {
         match &self.directive.service {
-            None => LoadSubject::Cluster(cluster),
-            Some(service) => LoadSubject::Service(cluster, service.clone()),
+            None => DirectiveSubject::Cluster(cluster),
+            Some(service) => DirectiveSubject::Service(cluster, service.clone()),
         }
     }
 
@@ -290,8 +291,8 @@ impl DirectiveTracker {
         if self.effects.is_empty() {
             return DirectiveEffect::default();
         }
-        let of_service = self.effect(&LoadSubject::Service(cluster, service.clone()));
-        let of_cluster = self.effect(&LoadSubject::Cluster(cluster));
+        let of_service = self.effect(&DirectiveSubject::Service(cluster, service.clone()));
+        let of_cluster = self.effect(&DirectiveSubject::Cluster(cluster));
         DirectiveEffect { shifted_share: of_service.shifted_share, ..of_service.combined_with(of_cluster) }
     }
 
@@ -306,14 +307,14 @@ impl DirectiveTracker {
         if self.effects.is_empty() {
             return DirectiveEffect::default();
         }
-        let of_name = self.effect(&LoadSubject::Service(backend.cluster, key.clone()));
+        let of_name = self.effect(&DirectiveSubject::Service(backend.cluster, key.clone()));
         let [only_service] = backend.routed_services() else { return of_name };
-        let of_service = self.effect(&LoadSubject::Service(backend.cluster, only_service.clone().into()));
+        let of_service = self.effect(&DirectiveSubject::Service(backend.cluster, only_service.clone().into()));
         of_name.combined_with(of_service)
     }
 
     /// Returns the effect of the directives that name `subject` itself. For a service, cluster-wide ones are not included.
-    pub fn effect(&self, subject: &LoadSubject) -> DirectiveEffect {
+    pub fn effect(&self, subject: &DirectiveSubject) -> DirectiveEffect {
         self.effects.get(subject).copied().unwrap_or_default()
     }
 
@@ -404,7 +405,7 @@ impl DirectiveTracker {
     /// Computes the effects of all directives at `now`, and returns the changes since the last computation.
     fn recompute(&mut self, now: Moment) -> DirectiveChanges {
         let now = now.0.as_secs_f64();
-        let mut effects: HashMap<LoadSubject, DirectiveEffect> = HashMap::new();
+        let mut effects: HashMap<DirectiveSubject, DirectiveEffect> = HashMap::new();
         self.next = None;
         for (cluster, directives) in &self.scheduled {
             for scheduled in directives.values() {
@@ -417,16 +418,16 @@ impl DirectiveTracker {
             }
         }
         self.has_drains =
-            effects.iter().any(|(subject, effect)| effect.drained && matches!(subject, LoadSubject::Service(..)));
+            effects.iter().any(|(subject, effect)| effect.drained && matches!(subject, DirectiveSubject::Service(..)));
 
         let previous = std::mem::replace(&mut self.effects, effects);
-        let subjects: BTreeSet<&LoadSubject> = previous.keys().chain(self.effects.keys()).collect();
+        let subjects: BTreeSet<&DirectiveSubject> = previous.keys().chain(self.effects.keys()).collect();
         let mut changes = DirectiveChanges::default();
         for subject in subjects {
             let before = previous.get(subject).copied().unwrap_or_default();
             let after = self.effect(subject);
             match subject {
-                LoadSubject::Cluster(cluster) => {
+                DirectiveSubject::Cluster(cluster) => {
                     changes.has_forced_cluster |= before.forced_up != after.forced_up;
                     if before.shifted_share != after.shifted_share {
                         changes.shifted_clusters.push(*cluster);
@@ -436,8 +437,8 @@ impl DirectiveTracker {
                         changes.changed_subjects.push(subject.clone());
                     }
                 }
-                LoadSubject::Service(..) if before != after => changes.changed_subjects.push(subject.clone()),
-                LoadSubject::Service(..) => {}
+                DirectiveSubject::Service(..) if before != after => changes.changed_subjects.push(subject.clone()),
+                DirectiveSubject::Service(..) => {}
             }
         }
         changes

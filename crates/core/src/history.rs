@@ -1,25 +1,25 @@
-//! Failovers and recoveries.
+//! Failovers, overloads and recoveries.
 
 use std::fmt;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{FederatedKey, Label, count_of};
+use crate::model::{FederatedKey, Label, ServiceKey, count_of};
 
 /// Maximum length of [`TrafficEvent::examples`].
 pub const MAX_EXAMPLES: usize = 10;
 /// Maximum number of names or clusters that the sentence of an event lists.
 const MAX_LISTED_NAMES: usize = 3;
 
-/// Change in which one cluster stops or starts serving some names.
+/// Change in which one cluster stops or starts serving some names, or in which its overload begins or ends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TrafficEvent {
     /// Time at which the first of the names changed.
     pub time: Timestamp,
     pub cluster: Label,
-    /// True if the cluster starts serving.
+    /// True if the cluster starts serving, or its overload ends.
     pub is_recovery: bool,
     /// True if an earlier group of the order serves all the names, so that no traffic moves.
     pub is_standby: bool,
@@ -40,6 +40,19 @@ pub struct TrafficEvent {
     pub maintenance_page: Option<Label>,
     /// Gateway, route or Service of the first name.
     pub object: Option<EventObject>,
+    /// Figures of the first name, if the event is about an overload.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overload: Option<OverloadFigures>,
+}
+
+/// Figures of an overload at the time of its event. They differ slightly between instances.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct OverloadFigures {
+    /// Load with its basis, such as "load 1.60, 10 of 30 pods ready".
+    pub load: Option<String>,
+    /// Percentage of the cluster's answers that the destinations take.
+    pub moved_percent: u8,
 }
 
 /// Kubernetes object that an event concerns.
@@ -48,6 +61,12 @@ pub struct EventObject {
     pub kind: String,
     pub namespace: String,
     pub name: String,
+}
+
+impl EventObject {
+    pub fn of_service(key: &ServiceKey) -> EventObject {
+        EventObject { kind: "Service".to_owned(), namespace: key.namespace.to_string(), name: key.name.to_string() }
+    }
 }
 
 impl TrafficEvent {
@@ -66,6 +85,7 @@ impl TrafficEvent {
             destinations: Vec::new(),
             maintenance_page: None,
             object: None,
+            overload: None,
         }
     }
 
@@ -76,24 +96,46 @@ impl TrafficEvent {
     /// Returns the event's sentence without its subject, the cluster: "stops serving shop/cart: no ready pod; clients go to
     /// oregon".
     pub fn predicate(&self) -> String {
-        let names = if self.lists_all_names() && self.names <= MAX_LISTED_NAMES {
+        let names = if self.lists_all_names() && (1..=MAX_LISTED_NAMES).contains(&self.names) {
             Vec::from_iter(self.examples.iter().map(ToString::to_string)).join(", ")
         } else {
             count_of(self.names, "name")
         };
+        if let Some(figures) = &self.overload {
+            return self.overload_predicate(&names, figures);
+        }
         let verb = if self.is_recovery { "starts" } else { "stops" };
         let role = if self.is_standby { " as a standby" } else { "" };
         let error = self.probe_error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
         format!("{verb} serving {names}{role}: {}{error}{}{}", self.cause, self.movement(), self.outage())
     }
 
-    /// Returns the part of the sentence that says where the clients go, if a cluster serves them.
-    fn movement(&self) -> String {
+    /// Returns the predicate for an overload: "is overloaded for shop/cart (load 1.60, 10 of 30 pods ready); 12 % of its
+    /// answers go to oregon".
+    fn overload_predicate(&self, names: &str, figures: &OverloadFigures) -> String {
+        if self.is_recovery {
+            return format!("is no longer overloaded for {names}");
+        }
+        let load = figures.load.as_ref().map(|load| format!(" ({load})")).unwrap_or_default();
+        if self.destinations.is_empty() {
+            return format!("is overloaded for {names}{load}; no other cluster takes its clients");
+        }
+        let percent = figures.moved_percent;
+        format!("is overloaded for {names}{load}; {percent} % of its answers go to {}", self.listed_destinations())
+    }
+
+    fn listed_destinations(&self) -> String {
         let mut clusters =
             Vec::from_iter(self.destinations.iter().take(MAX_LISTED_NAMES).map(Label::as_str)).join(", ");
         if self.destinations.len() > MAX_LISTED_NAMES {
             clusters += &format!(" and {} more", self.destinations.len() - MAX_LISTED_NAMES);
         }
+        clusters
+    }
+
+    /// Returns the part of the sentence that says where the clients go, if a cluster serves them.
+    fn movement(&self) -> String {
+        let clusters = self.listed_destinations();
         if self.destinations.is_empty() {
             String::new()
         } else if self.is_standby {

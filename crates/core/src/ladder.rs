@@ -13,7 +13,7 @@ mod name;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::name::{Member, NameStandings, NameState};
+pub use self::name::{Member, NameStandings, NameState, Takeover};
 use crate::model::{ClusterBackend, Grade, Health};
 
 /// Ability of a cluster to take the traffic of a name, from best to worst.

@@ -16,16 +16,16 @@
 //! | [`history`] | defines the events in which a cluster stops or starts serving names |
 //! | [`dns`] | defines domain names, messages, zone files and DNSSEC |
 //! | [`location`] | finds the cluster that contains a client, or else the client's distance to each cluster |
-//! | [`load`] | computes from published load how much traffic each cluster sheds |
 //! | [`settings`] | defines the validated configuration |
 //! | [`latency`] | measures the round-trip times between clusters |
 //! | [`index`] | stores the objects of all clusters, and finds the services that an update changes |
+//! | [`load`] | computes from autoscalers and published loads how many clients a cluster passes on or takes |
 //! | [`table`] | stores a compact record of each service, and the records of zone files in wire format |
 //! | [`directives`] | computes the effects of operators' drains and other directives over time |
 //! | [`health`] | decides from probes and votes which addresses are up, suspect or down |
-//! | [`control`] | applies events to the index, the loads and the health, and writes the table |
 //! | [`routing`] | selects and orders the backends of a service for a client |
 //! | [`answer`] | encodes the response to a query (RFC 1034 section 4.3.2) |
+//! | [`control`] | applies events to the index, the loads and the health, and writes the table |
 //!
 //! # Invariants
 //!

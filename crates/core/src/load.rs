@@ -1,439 +1,382 @@
-//! Load shedding: converts the load that clusters publish into the fraction of answers that list other
-//! clusters first.
+//! Load: an overloaded cluster passes clients on to the nearest clusters that show room.
 //!
-//! The target fraction rises from 0 at [`SHED_FROM`] of the capacity to all answers at [`SHED_ALL`]. In each
-//! TTL, the actual fraction moves by an eighth of the remaining distance, but by at most a tenth of all
-//! answers. Clients keep an answer for one TTL, so the effect of a step is visible only after that time. If
-//! all clients left a loaded region at the same time, they would all return as soon as it is empty.
+//! An autoscaler's target is not a capacity, and a load far above it can be harmless. So clients move only to a cluster that
+//! shows room, and otherwise they stay. Each Service has one number in each cluster, which depends only on that cluster:
 //!
-//! A candidate that is still at [`SHED_ALL`] although all its answers are shed is *overloaded*. It stays in
-//! the answers, but behind all candidates that are not overloaded. This ends when the shed fraction
-//! decreases, or immediately when the load falls to [`RECOVERED_AT`].
+//! ```text
+//! every 15 s:  passes = clamp(passes + (load - 1.15) / 4, 0, limit)
+//!              takes  = clamp(8 * (1.15 - load) * size / size of the largest passing cluster, 0, 1)
+//! ```
 //!
-//! `crates/core/tests/answer/load_simulation.rs` simulates the resulting behaviour.
+//! `passes` is the share of answers that a cluster offers to the others, and `takes` the share of such offers that it accepts.
 //!
-//! This module reads no clock: all functions receive the time.
+//! | module | content |
+//! |---|---|
+//! | `inputs` | autoscalers, ServiceLoads and ClusterLoads of one cluster |
+//! | `measurement` | load and size that follow from them, and the formulas |
+//! | `moves` | `passes` and `takes` of all clusters for one name, as the table stores them |
+//!
+//! `routing/moves.rs` applies the result to an answer. docs/reference/answers.md has the same rules for users.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+mod inputs;
+mod measurement;
+mod moves;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use foldhash::quality::FixedState;
+use jiff::{SignedDuration, Timestamp};
+use serde::{Deserialize, Serialize};
 
-use crate::model::{ClusterId, FederatedKey, Load, Moment};
-use crate::pacing::yield_if_due;
+use self::inputs::LoadInputs;
+pub use self::inputs::STATUS_LIFETIME;
+pub(crate) use self::measurement::KEPT_SHARE;
+pub use self::measurement::{LoadSource, Measurement, NoLoad, Scale};
+pub use self::moves::{LoadMoves, LoadShares};
+use crate::index::{Index, ObjectKey, ObjectKind, Update};
+use crate::model::{
+    Autoscaler, AutoscalerAnnotation, ClusterBackend, ClusterId, FederatedKey, Load, Moment, ServiceKey,
+};
+use crate::pacing::paced;
+use crate::settings::Config;
 
-/// Load at which a backend starts to give clients away to other clusters (to *shed* answers), in ten-thousandths of the
-/// capacity.
-const SHED_FROM: u16 = 7_000;
-/// Load at which all answers list other clusters first, in ten-thousandths of the capacity.
-const SHED_ALL: u16 = 9_500;
-/// Load at which an overloaded cluster or backend stops being sorted last, in ten-thousandths of the capacity.
-const RECOVERED_AT: u16 = 8_500;
-/// Value of a fraction that stands for all answers. Fractions are counted in ten-thousandths.
-const ALL_ANSWERS: u16 = 10_000;
-/// Maximum number of clusters and backends whose shedding one call of [`tick`](LoadTracker::tick) updates.
-const MAX_STATES_PER_TICK: usize = 256;
-/// Largest change per TTL of the fraction of answers that list other clusters first, in ten-thousandths.
-const MAX_STEP: u16 = 1_000;
-/// Smallest change per TTL of the fraction of answers that list other clusters first, in ten-thousandths.
-const MIN_STEP: u16 = 100;
-/// Divisor that slows down changes of the share of answers that prefer other clusters. In each TTL, the share moves an
-/// eighth of the way to its target, limited by [`MIN_STEP`] and [`MAX_STEP`].
-const STEP_DIVISOR: u16 = 8;
+/// Time between two steps of the rule. Autoscalers measure at the same interval.
+pub const STEP_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Effect of the load of a candidate (a cluster that has the service) on its order in answers. The default has no effect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Shedding {
-    /// Fraction of the answers that list other candidates first, in 255ths.
-    pub fraction: u8,
-    /// True if the candidate is sorted behind all candidates that are not overloaded.
-    pub overloaded: bool,
-}
-
-impl Shedding {
-    /// Bit for `overloaded` in the result of [`to_bits`](Shedding::to_bits). The lower eight bits contain the
-    /// fraction.
-    pub const OVERLOADED: u16 = 1 << 8;
-
-    /// Packs `fraction` into the lower eight bits of a number, and `overloaded` into the next bit.
-    #[inline]
-    pub fn to_bits(self) -> u16 {
-        u16::from(self.fraction) | if self.overloaded { Shedding::OVERLOADED } else { 0 }
-    }
-
-    /// Decodes the result of [`to_bits`](Shedding::to_bits). Other bits are ignored.
-    #[inline]
-    pub fn from_bits(bits: u16) -> Shedding {
-        Shedding { fraction: bits as u8, overloaded: bits & Shedding::OVERLOADED != 0 }
-    }
-
-    /// Reduces a weight by the fraction of answers that list other candidates first.
-    pub fn scale_weight(self, weight: u32) -> u32 {
-        weight * u32::from(u8::MAX - self.fraction) / u32::from(u8::MAX)
-    }
-
-    /// Combines the effects of a service's load and its cluster's load: the stronger one counts.
-    pub fn combine(self, other: Shedding) -> Shedding {
-        Shedding { fraction: self.fraction.max(other.fraction), overloaded: self.overloaded || other.overloaded }
-    }
-}
-
-/// Cluster, or service in a cluster, whose utilisation (load) is reported to Signpost.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum LoadSubject {
-    /// Load of a whole cluster.
-    Cluster(ClusterId),
-    /// Load of one service's backend in a cluster.
-    Service(ClusterId, FederatedKey),
-}
-
-/// Place in which a cluster reports a load (the used part of its capacity).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LoadSource {
-    /// Annotation of the Service object. It is valid until the annotation changes.
-    Annotation,
-    /// ServiceLoad or ClusterLoad object. It takes precedence over the annotation until this time.
-    Object { until: Moment },
-}
-
-/// Loads that clusters publish, and the resulting share of clients that each busy cluster passes to others.
-#[derive(Debug)]
+/// Loads of all clusters, and the shares of answers that overloaded ones offer to the others.
+#[derive(Debug, Default)]
 pub struct LoadTracker {
-    rules: SheddingRules,
-    states: LoadStates,
-    /// Schedule of updates: the times at which a cluster's or backend's shedding changes even if no new load is reported.
-    due: BTreeSet<(Moment, LoadSubject)>,
-    counts: SheddingCounts,
+    /// State by [`ClusterId`].
+    clusters: Vec<ClusterLoads>,
+    /// Services whose annotation names an autoscaler in some cluster. The name of an autoscaler does not lead to them.
+    annotated: BTreeSet<ServiceKey>,
+    /// Time of the next step; `None` while no load can be too high.
+    next_step: Option<Moment>,
 }
 
-/// Numbers of clusters and backends whose reported load makes answers list other clusters first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct SheddingCounts {
-    pub shedding: usize,
-    pub overloaded: usize,
-}
-
-impl SheddingCounts {
-    fn add(&mut self, shedding: Shedding) {
-        self.shedding += usize::from(shedding.fraction > 0);
-        self.overloaded += usize::from(shedding.overloaded);
-    }
-
-    fn remove(&mut self, shedding: Shedding) {
-        self.shedding -= usize::from(shedding.fraction > 0);
-        self.overloaded -= usize::from(shedding.overloaded);
-    }
-}
-
-/// Parameters of the control loop that moves traffic away from loaded clusters. Simulations vary them to show
-/// their effect.
-#[derive(Debug, Clone, Copy)]
-pub struct SheddingRules {
-    /// Time for which clients keep an answer.
-    pub ttl: Duration,
-    /// Largest change per TTL of the fraction of answers that list other clusters first, in ten-thousandths.
-    pub max_step: u16,
-    /// Divisor that slows down changes of the share of answers that prefer other clusters. With 8, for example, the share
-    /// moves an eighth of the way to its target in each TTL.
-    pub step_divisor: u16,
-    /// Load at which an overloaded cluster or backend stops being sorted last, in ten-thousandths of the capacity.
-    pub recovered_at: u16,
-}
-
-impl SheddingRules {
-    pub fn new(ttl: Duration) -> SheddingRules {
-        SheddingRules { ttl, max_step: MAX_STEP, step_divisor: STEP_DIVISOR, recovered_at: RECOVERED_AT }
-    }
-}
-
-/// Load that one cluster or backend reports, and the resulting fraction of answers that list other clusters first.
 #[derive(Debug, Default)]
-struct LoadState {
-    /// Load that the annotation of the Service reports.
-    annotation: Option<Load>,
-    /// Load that a ServiceLoad or ClusterLoad object reports, and the time at which it expires.
-    object: Option<(Load, Moment)>,
-    /// Fraction of answers that list other clusters first, in ten-thousandths.
-    fraction: u16,
-    /// True once the load has reached [`SHED_ALL`] (95 %). It stays true until the load falls to `recovered_at`.
-    at_capacity: bool,
-    /// Earliest time of the next change of `fraction`. The effect of a change only shows once cached answers expire.
-    fixed_until: Moment,
-    /// Time under which this state is listed in [`LoadTracker::due`] for its next update.
-    due: Option<Moment>,
+struct ClusterLoads {
+    inputs: LoadInputs,
+    /// Services that offer answers to other clusters.
+    passing: BTreeMap<ServiceKey, Passing>,
+    /// Offer of the whole cluster, which follows from its ClusterLoad.
+    whole_cluster: Option<Passing>,
 }
 
-/// Reported loads and their effect on answers, for whole clusters and for single services. A service's states are stored
-/// together, so one lookup shows that no cluster reports a load for it, which is the usual case.
-#[derive(Debug, Default)]
-struct LoadStates {
-    clusters: BTreeMap<ClusterId, LoadState>,
-    /// States of each service by cluster, in no particular order.
-    services: HashMap<FederatedKey, Vec<(ClusterId, LoadState)>, FixedState>,
+/// Offer of an overloaded Service or cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Passing {
+    /// Share of the answers in ten-thousandths, above 0.
+    passes: u16,
+    /// True if the last load that raised the share came from an autoscaler.
+    is_autoscaled: bool,
 }
 
-impl LoadStates {
-    #[cfg(test)]
-    fn is_empty(&self) -> bool {
-        self.clusters.is_empty() && self.services.is_empty()
-    }
+/// Part of a cluster's snapshot with which a new process continues to pass clients on.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SavedLoads {
+    services: Vec<(ServiceKey, Passing)>,
+    whole_cluster: Option<Passing>,
+    /// Time at which the status of an autoscaler was last seen to change.
+    last_status_change: Option<Timestamp>,
+}
 
-    fn subjects(&self) -> impl Iterator<Item = LoadSubject> {
-        let clusters = self.clusters.keys().map(|id| LoadSubject::Cluster(*id));
-        let services = self
-            .services
-            .iter()
-            .flat_map(|(key, states)| states.iter().map(|(id, _)| LoadSubject::Service(*id, key.clone())));
-        clusters.chain(services)
-    }
-
-    fn get_service(&self, cluster: ClusterId, key: &FederatedKey) -> Option<&LoadState> {
-        self.services.get(key)?.iter().find(|(id, _)| *id == cluster).map(|(_, state)| state)
-    }
-
-    fn get(&self, subject: &LoadSubject) -> Option<&LoadState> {
-        match subject {
-            LoadSubject::Cluster(id) => self.clusters.get(id),
-            LoadSubject::Service(id, key) => self.get_service(*id, key),
-        }
-    }
-
-    fn get_mut(&mut self, subject: &LoadSubject) -> Option<&mut LoadState> {
-        match subject {
-            LoadSubject::Cluster(id) => self.clusters.get_mut(id),
-            LoadSubject::Service(id, key) => {
-                let states = self.services.get_mut(key)?;
-                states.iter_mut().find(|(cluster, _)| cluster == id).map(|(_, state)| state)
-            }
-        }
-    }
-
-    /// Returns the load state of a cluster or backend, and creates it if necessary.
-    fn entry(&mut self, subject: &LoadSubject) -> &mut LoadState {
-        match subject {
-            LoadSubject::Cluster(id) => self.clusters.entry(*id).or_default(),
-            LoadSubject::Service(id, key) => {
-                let states = self.services.entry(key.clone()).or_default();
-                let index = match states.iter().position(|(cluster, _)| cluster == id) {
-                    Some(index) => index,
-                    None => {
-                        states.push((*id, LoadState::default()));
-                        states.len() - 1
-                    }
-                };
-                &mut states[index].1
-            }
-        }
-    }
-
-    fn remove(&mut self, subject: &LoadSubject) {
-        match subject {
-            LoadSubject::Cluster(id) => {
-                self.clusters.remove(id);
-            }
-            LoadSubject::Service(id, key) => {
-                let Some(states) = self.services.get_mut(key) else { return };
-                states.retain(|(cluster, _)| cluster != id);
-                if states.is_empty() {
-                    self.services.remove(key);
-                }
-            }
-        }
-    }
-
-    fn into_subjects(self) -> impl Iterator<Item = (LoadSubject, LoadState)> {
-        let clusters = self.clusters.into_iter().map(|(id, state)| (LoadSubject::Cluster(id), state));
-        let services = self.services.into_iter().flat_map(|(key, states)| {
-            states.into_iter().map(move |(id, state)| (LoadSubject::Service(id, key.clone()), state))
-        });
-        clusters.chain(services)
+impl SavedLoads {
+    pub fn is_empty(&self) -> bool {
+        *self == SavedLoads::default()
     }
 }
 
+impl Passing {
+    const ALL_ANSWERS: f64 = 10_000.0;
+
+    /// Returns the offer after one step of the rule; `None` if its share has reached 0.
+    fn next(old: Option<Passing>, measurement: Option<&Measurement>) -> Option<Passing> {
+        let share = measurement::next_passes(old.map_or(0.0, Passing::share), measurement);
+        let passes = (share * Passing::ALL_ANSWERS).round() as u16;
+        let is_autoscaled = match measurement.filter(|measurement| measurement.load > Load::THRESHOLD) {
+            Some(measurement) => measurement.is_autoscaled(),
+            None => old?.is_autoscaled,
+        };
+        (passes > 0).then_some(Passing { passes, is_autoscaled })
+    }
+
+    fn share(self) -> f64 {
+        f64::from(self.passes) / Passing::ALL_ANSWERS
+    }
+
+    fn to_shares(self) -> LoadShares {
+        LoadShares::passing(self.share(), self.is_autoscaled)
+    }
+}
+
+/// Inputs.
 impl LoadTracker {
-    pub fn new(rules: SheddingRules) -> LoadTracker {
-        LoadTracker { rules, states: LoadStates::default(), due: BTreeSet::new(), counts: SheddingCounts::default() }
+    pub fn new(config: &Config) -> LoadTracker {
+        let mut tracker = LoadTracker::default();
+        for cluster in &config.clusters {
+            tracker.clusters.push(ClusterLoads { inputs: LoadInputs::new(cluster), ..ClusterLoads::default() });
+        }
+        tracker
     }
 
-    /// Applies new rules and cluster ids after a change of the configuration. `new` returns the new id, or
-    /// `None` for a removed cluster.
-    pub fn renumbered(self, rules: SheddingRules, new: impl Fn(ClusterId) -> Option<ClusterId>) -> LoadTracker {
-        let mut loads = LoadTracker::new(rules);
-        for (subject, state) in self.states.into_subjects() {
-            let subject = match subject {
-                LoadSubject::Cluster(id) => new(id).map(LoadSubject::Cluster),
-                LoadSubject::Service(id, key) => new(id).map(|id| LoadSubject::Service(id, key)),
+    /// Changes from the configuration `old` to `config`. Clusters keep their state by name, because their IDs can change.
+    pub fn reconfigure(&mut self, old: &Config, config: &Config) {
+        let mut old_clusters = std::mem::take(&mut self.clusters);
+        for cluster in &config.clusters {
+            let mut state = match old.find_cluster(&cluster.name) {
+                Some((old_id, _)) => std::mem::take(&mut old_clusters[old_id.index()]),
+                None => ClusterLoads::default(),
             };
-            let Some(subject) = subject else { continue };
-            if let Some(at) = state.due {
-                loads.due.insert((at, subject.clone()));
-            }
-            loads.counts.add(state.shedding());
-            *loads.states.entry(&subject) = state;
+            state.inputs.configure(cluster);
+            self.clusters.push(state);
         }
-        loads
     }
 
-    /// Reports whether the service is free of load data: no cluster reports a load for it or still diverts its clients.
-    pub fn has_no_load(&self, service: &FederatedKey) -> bool {
-        !self.states.services.contains_key(service)
-    }
-
-    /// Records the load that a cluster or backend reports; `None` removes it. Returns true if its shedding changes now.
-    pub fn record(&mut self, subject: &LoadSubject, load: Option<Load>, source: LoadSource, now: Moment) -> bool {
-        if load.is_none() && self.states.get(subject).is_none() {
-            return false;
+    /// Stores an update of autoscalers, ServiceLoads or ClusterLoads. It only affects answers from the next step on.
+    ///
+    /// Returns true if objects were ignored, because the cluster has `limit` others of their kind.
+    pub fn apply(&mut self, cluster: ClusterId, update: Update, limit: usize, now: Moment) -> bool {
+        let outcome = self.clusters[cluster.index()].inputs.apply(update, limit, now);
+        if outcome.has_high_load {
+            self.next_step.get_or_insert(now);
         }
-        let state = self.states.entry(subject);
-        let before = state.shedding();
-        match source {
-            LoadSource::Annotation => state.annotation = load,
-            LoadSource::Object { until } => state.object = load.map(|load| (load, until)),
+        outcome.has_exceeded_limit
+    }
+
+    /// Records when the peer of a cluster last saw the status of an autoscaler change.
+    pub fn set_last_status_change(&mut self, cluster: ClusterId, age: Duration, now: Moment) {
+        self.clusters[cluster.index()].inputs.set_last_status_change(age, now);
+    }
+
+    /// Records whether the annotation of a Service names an autoscaler in one of the clusters that have it.
+    pub fn note_annotations(&mut self, service: &ServiceKey, backends: &[ClusterBackend], now: Moment) {
+        if backends.iter().any(|backend| backend.names_autoscaler) {
+            self.annotated.insert(service.clone());
+            self.next_step.get_or_insert(now);
+        } else {
+            self.annotated.remove(service);
         }
-        self.advance(subject, now);
-        before != self.shedding(subject)
     }
 
-    /// Updates the load states that are due, and returns the clusters and backends whose shedding changed. It
-    /// updates at most [`MAX_STATES_PER_TICK`] states; the others remain due.
-    pub fn tick(&mut self, now: Moment) -> Vec<LoadSubject> {
-        let mut changed = Vec::new();
-        for _ in 0..MAX_STATES_PER_TICK {
-            let Some((at, subject)) = self.due.first().filter(|(at, _)| *at <= now).cloned() else { break };
-            self.due.remove(&(at, subject.clone()));
-            if let Some(state) = self.states.get_mut(&subject) {
-                state.due = None;
-            }
-            let before = self.shedding(&subject);
-            self.advance(&subject, now);
-            if self.shedding(&subject) != before {
-                changed.push(subject);
-            }
-            yield_if_due();
+    /// Returns the state of a cluster for its snapshot. `clock` is the time of day at `now`.
+    pub fn save(&self, cluster: ClusterId, now: Moment, clock: Timestamp) -> SavedLoads {
+        let state = &self.clusters[cluster.index()];
+        SavedLoads {
+            services: state.passing.iter().map(|(service, passing)| (service.clone(), *passing)).collect(),
+            whole_cluster: state.whole_cluster,
+            last_status_change: self.status_age(cluster, now).and_then(|age| clock.checked_sub(age).ok()),
         }
-        changed
     }
 
-    /// Returns the time of the next call of [`tick`](LoadTracker::tick).
-    pub fn next_deadline(&self) -> Option<Moment> {
-        self.due.first().map(|(at, _)| *at)
-    }
-
-    pub fn shedding(&self, subject: &LoadSubject) -> Shedding {
-        self.states.get(subject).map(LoadState::shedding).unwrap_or_default()
-    }
-
-    /// Returns how the load of `service` in `cluster` affects the order of that cluster in answers.
-    pub fn service_shedding(&self, cluster: ClusterId, service: &FederatedKey) -> Shedding {
-        self.states.get_service(cluster, service).map(LoadState::shedding).unwrap_or_default()
-    }
-
-    pub fn counts(&self) -> SheddingCounts {
-        self.counts
-    }
-
-    /// Returns the load that the cluster or backend reports; `None` if there is none or it has expired.
-    pub fn load(&self, subject: &LoadSubject, now: Moment) -> Option<Load> {
-        self.states.get(subject)?.load(now)
-    }
-
-    /// Returns the unexpired load that the cluster or backend reports, and whether an annotation or an object has it.
-    pub fn published(&self, subject: &LoadSubject, now: Moment) -> Option<(Load, LoadSource)> {
-        self.states.get(subject)?.published(now)
-    }
-
-    /// Skips the gradual adjustment: the fraction of answers that list other clusters first jumps to its target for the
-    /// current load. Returns the clusters and backends for which this changes the answers.
-    pub fn converge(&mut self, now: Moment) -> Vec<LoadSubject> {
-        let usual = self.rules;
-        self.rules = SheddingRules { max_step: ALL_ANSWERS, step_divisor: 1, ..usual };
-        let mut subjects: Vec<LoadSubject> = self.states.subjects().collect();
-        subjects.sort();
-        let mut changed = Vec::new();
-        for subject in subjects {
-            let before = self.shedding(&subject);
-            if let Some(state) = self.states.get_mut(&subject) {
-                state.fixed_until = now;
-            }
-            self.advance(&subject, now);
-            if self.shedding(&subject) != before {
-                changed.push(subject);
-            }
-        }
-        self.rules = usual;
-        changed
-    }
-
-    fn advance(&mut self, subject: &LoadSubject, now: Moment) {
-        let Some(state) = self.states.get_mut(subject) else { return };
-        if let Some(at) = state.due.take() {
-            self.due.remove(&(at, subject.clone()));
-        }
-        self.counts.remove(state.shedding());
-        state.advance(&self.rules, now);
-        self.counts.add(state.shedding());
-        if state.is_idle() {
-            self.states.remove(subject);
+    /// Restores the state from a snapshot that was `written` at this time, unless that is too long ago.
+    pub fn restore(
+        &mut self,
+        cluster: ClusterId,
+        saved: SavedLoads,
+        written: Timestamp,
+        now: Moment,
+        clock: Timestamp,
+    ) {
+        if age_of(written, clock) > STATUS_LIFETIME {
             return;
         }
-        state.due = state.next_deadline(now);
-        if let Some(at) = state.due {
-            self.due.insert((at, subject.clone()));
+        let state = &mut self.clusters[cluster.index()];
+        if let Some(time) = saved.last_status_change {
+            state.inputs.set_last_status_change(age_of(time, clock), now);
+        }
+        state.passing.extend(saved.services);
+        state.whole_cluster = state.whole_cluster.or(saved.whole_cluster);
+        if self.is_passing() {
+            self.next_step.get_or_insert(now + STEP_INTERVAL);
         }
     }
 }
 
-impl LoadState {
-    fn load(&self, now: Moment) -> Option<Load> {
-        self.published(now).map(|(load, _)| load)
+/// Returns how long ago `time` was, or 0 if it is in the future.
+fn age_of(time: Timestamp, clock: Timestamp) -> Duration {
+    clock.duration_since(time).max(SignedDuration::ZERO).unsigned_abs()
+}
+
+/// Steps of the rule.
+impl LoadTracker {
+    /// Returns the time at which the next [step](LoadTracker::step) is due.
+    pub fn next_deadline(&self) -> Option<Moment> {
+        self.next_step
     }
 
-    fn published(&self, now: Moment) -> Option<(Load, LoadSource)> {
-        match self.object {
-            Some((load, until)) if until > now => Some((load, LoadSource::Object { until })),
-            Some(_) | None => self.annotation.map(|load| (load, LoadSource::Annotation)),
+    /// Takes one step of the rule for each Service that passes clients on, or whose load may be too high.
+    pub fn step(&mut self, index: &Index, now: Moment) {
+        let mut is_needed = !self.annotated.is_empty();
+        for (cluster, state) in (0..).map(ClusterId).zip(&mut self.clusters) {
+            let mut services = state.inputs.busy_services(now);
+            services.extend(state.passing.keys().chain(&self.annotated).cloned());
+            is_needed |= !services.is_empty();
+            for service in paced(services) {
+                let old = state.passing.remove(&service);
+                let Some(workload) = index.workload(cluster, &service) else { continue };
+                let measurement = state.inputs.measure(&service, &workload, now).ok();
+                if let Some(passing) = Passing::next(old, measurement.as_ref()) {
+                    state.passing.insert(service, passing);
+                }
+            }
+
+            let measurement = state.inputs.measure_cluster(now);
+            is_needed |= state.whole_cluster.is_some();
+            state.whole_cluster = Passing::next(state.whole_cluster, measurement.as_ref());
+            is_needed |= state.whole_cluster.is_some();
         }
+        self.next_step = is_needed.then_some(now + STEP_INTERVAL);
     }
 
-    fn shedding(&self) -> Shedding {
-        let fraction = u32::from(self.fraction) * 255 / u32::from(ALL_ANSWERS);
-        Shedding { fraction: fraction as u8, overloaded: self.at_capacity && self.fraction == ALL_ANSWERS }
+    /// Reports whether a Service or a whole cluster offers answers to other clusters.
+    pub fn is_passing(&self) -> bool {
+        self.clusters.iter().any(|state| !state.passing.is_empty() || state.whole_cluster.is_some())
     }
 
-    fn advance(&mut self, rules: &SheddingRules, now: Moment) {
-        if self.object.is_some_and(|(_, until)| until <= now) {
-            self.object = None;
+    /// Returns the Services of a cluster that offer answers to other clusters, in ascending order.
+    pub fn passing_services(&self, cluster: ClusterId) -> impl Iterator<Item = &ServiceKey> {
+        self.clusters[cluster.index()].passing.keys()
+    }
+
+    /// Returns the share of answers, from 0 to 1, that a cluster offers for a Service, or as a whole if that is `None`.
+    pub fn passes(&self, cluster: ClusterId, service: Option<&ServiceKey>) -> f64 {
+        let state = &self.clusters[cluster.index()];
+        let passing = match service {
+            Some(service) => state.passing.get(service).copied(),
+            None => state.whole_cluster,
+        };
+        passing.map_or(0.0, Passing::share)
+    }
+
+    /// Reports whether a cluster offers answers for a Service because of its autoscaler, and not because of a published load.
+    pub fn is_autoscaled(&self, cluster: ClusterId, service: &ServiceKey) -> bool {
+        self.clusters[cluster.index()].passing.get(service).is_some_and(|passing| passing.is_autoscaled)
+    }
+
+    /// Returns the shares of the clusters for a service or host name. A host name has the highest `passes` and the lowest
+    /// `takes` of its backend Services.
+    pub fn moves_of(&self, name: &FederatedKey, backends: &[ClusterBackend], index: &Index, now: Moment) -> LoadMoves {
+        // A cluster has one backend of a host name for each gateway.
+        let clusters = backends.chunk_by(|a, b| a.cluster == b.cluster);
+        let mut senders = Vec::new();
+        let mut shares = Vec::new();
+        for backends in clusters.clone() {
+            let cluster = backends[0].cluster;
+            let passing = &self.clusters[cluster.index()].passing;
+            let offers = services_behind(name, backends).filter_map(|service| passing.get_key_value(service));
+            if let Some((service, highest)) = offers.max_by_key(|(_, passing)| passing.passes) {
+                senders.push((cluster, service));
+                shares.push((cluster, highest.to_shares()));
+            }
         }
-        let load = self.load(now).map_or(0, Load::ten_thousandths);
-        self.at_capacity = load >= SHED_ALL || (self.at_capacity && load > rules.recovered_at);
-        let target = target_fraction(load);
-        if self.fraction != target && self.fixed_until <= now {
-            let distance = self.fraction.abs_diff(target);
-            let step = (distance / rules.step_divisor).clamp(MIN_STEP.min(distance), rules.max_step.max(1));
-            // The fraction moves by `step` towards the target, but not beyond it.
-            self.fraction = target.clamp(self.fraction.saturating_sub(step), self.fraction.saturating_add(step));
-            self.fixed_until = now + rules.ttl;
+        if senders.is_empty() {
+            return LoadMoves::default();
         }
+
+        for backends in clusters {
+            let cluster = backends[0].cluster;
+            if senders.iter().all(|(sender, _)| *sender != cluster) {
+                let all =
+                    services_behind(name, backends).map(|service| self.takes(cluster, service, &senders, index, now));
+                shares.push((cluster, all.reduce(LoadShares::lowest_takes).unwrap_or_default()));
+            }
+        }
+        LoadMoves::new(shares)
     }
 
-    fn next_deadline(&self, now: Moment) -> Option<Moment> {
-        let load = self.load(now).map_or(0, Load::ten_thousandths);
-        let is_moving = self.fraction != target_fraction(load);
-        let next_step = is_moving.then(|| self.fixed_until.max(now + Duration::from_millis(1)));
-        let expiry = self.object.map(|(_, until)| until);
-        [next_step, expiry].into_iter().flatten().min()
+    /// Returns the share of offers that a Service in `cluster` accepts. `senders` are the clusters that offer, each with its
+    /// busiest Service.
+    fn takes(
+        &self,
+        cluster: ClusterId,
+        service: &ServiceKey,
+        senders: &[(ClusterId, &ServiceKey)],
+        index: &Index,
+        now: Moment,
+    ) -> LoadShares {
+        let Ok(measurement) = self.measure(cluster, service, index, now) else { return LoadShares::default() };
+        let mut takes = 1.0_f64;
+        for &(sender, busiest) in senders {
+            // The routes of a host name can lead to Services with other names in each cluster.
+            let counterpart = self.measure(sender, service, index, now);
+            let counterpart = counterpart.or_else(|_| self.measure(sender, busiest, index, now));
+            takes = takes.min(measurement.takes_from(counterpart.ok().as_ref()));
+        }
+        LoadShares::taking(takes, measurement.is_autoscaled())
     }
 
-    fn is_idle(&self) -> bool {
-        self.annotation.is_none() && self.object.is_none() && self.fraction == 0 && !self.at_capacity
+    /// Returns the shares that follow from ClusterLoads. They apply to all names.
+    pub fn moves_of_clusters(&self, now: Moment) -> LoadMoves {
+        let mut shares = Vec::new();
+        for (cluster, state) in (0..).map(ClusterId).zip(&self.clusters) {
+            if let Some(passing) = state.whole_cluster {
+                shares.push((cluster, passing.to_shares()));
+            } else if let Some(measurement) = state.inputs.measure_cluster(now) {
+                shares.push((cluster, LoadShares::taking(measurement.takes_from(None), false)));
+            }
+        }
+        LoadMoves::new(shares)
     }
 }
 
-/// Returns the fraction of answers that should list other clusters first at `load`: 0 up to `SHED_FROM`, all at `SHED_ALL`.
-fn target_fraction(load: u16) -> u16 {
-    let above = u32::from(load.clamp(SHED_FROM, SHED_ALL) - SHED_FROM);
-    (above * u32::from(ALL_ANSWERS) / u32::from(SHED_ALL - SHED_FROM)) as u16
+/// Returns the Services whose load counts for a name in the cluster of `backends`: the Service itself, or the backends of a
+/// host name's routes.
+pub fn services_behind<'a>(
+    name: &'a FederatedKey,
+    backends: &'a [ClusterBackend],
+) -> impl Iterator<Item = &'a ServiceKey> {
+    name.as_service().into_iter().chain(backends.iter().flat_map(ClusterBackend::routed_services))
 }
 
-#[cfg(test)]
-mod tests;
+/// Read access for reports, snapshots and peers.
+impl LoadTracker {
+    /// Returns the load of a Service in a cluster, or the reason why it has none.
+    pub fn measure(
+        &self,
+        cluster: ClusterId,
+        service: &ServiceKey,
+        index: &Index,
+        now: Moment,
+    ) -> Result<Measurement, NoLoad> {
+        let workload = index.workload(cluster, service).ok_or(NoLoad::NoService)?;
+        self.clusters[cluster.index()].inputs.measure(service, &workload, now)
+    }
+
+    /// Returns the load of a cluster's ClusterLoad, if it has a valid one.
+    pub fn measure_cluster(&self, cluster: ClusterId, now: Moment) -> Option<Measurement> {
+        self.clusters[cluster.index()].inputs.measure_cluster(now)
+    }
+
+    /// Returns the autoscaler that belongs to a Service with this annotation, or the reason why it has none.
+    pub fn autoscaler_of(
+        &self,
+        cluster: ClusterId,
+        service: &ServiceKey,
+        annotation: Option<&AutoscalerAnnotation>,
+    ) -> Result<&Autoscaler, NoLoad> {
+        self.clusters[cluster.index()].inputs.autoscaler_of(service, annotation)
+    }
+
+    /// Returns the autoscalers of a cluster in no particular order.
+    pub fn autoscalers(&self, cluster: ClusterId) -> impl Iterator<Item = &Autoscaler> {
+        self.clusters[cluster.index()].inputs.autoscalers()
+    }
+
+    /// Returns the Services whose annotation names an autoscaler in some cluster.
+    pub fn annotated_services(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.annotated.iter()
+    }
+
+    /// Returns the time since the status of an autoscaler in the cluster was last seen to change. Returns `None` if that has
+    /// not happened within [`STATUS_LIFETIME`].
+    pub fn status_age(&self, cluster: ClusterId, now: Moment) -> Option<Duration> {
+        self.clusters[cluster.index()].inputs.status_age(now)
+    }
+
+    pub fn contains(&self, cluster: ClusterId, kind: ObjectKind, key: &ObjectKey) -> bool {
+        self.clusters[cluster.index()].inputs.contains(kind, key)
+    }
+}

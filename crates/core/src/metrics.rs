@@ -110,6 +110,12 @@ impl MetricValue for bool {
     }
 }
 
+impl MetricValue for f64 {
+    fn to_number(self) -> f64 {
+        self
+    }
+}
+
 impl MetricValue for Duration {
     fn to_number(self) -> f64 {
         self.as_secs_f64()

@@ -15,10 +15,11 @@ pub use self::host_name::{FederatedKey, FederatedKeyError, HostName, HostNameErr
 pub use self::label::{
     ALLOCATION_OVERHEAD, Label, LabelError, ServiceKey, ServiceKeyError, are_labels, is_host_name, is_label,
 };
+pub use self::load::{Autoscaler, AutoscalerAnnotation, Load, LoadReport, Utilization, UtilizationError};
 pub use self::note::{Category, Note, Reason};
 pub use self::objects::{
-    AnnotationOverrides, Endpoint, EndpointSlice, LoadReport, MinReady, Readiness, ReportedReadiness, Service,
-    ServiceExport, ServiceImport,
+    AnnotationOverrides, Endpoint, EndpointSlice, MinReady, Readiness, ReportedReadiness, Service, ServiceExport,
+    ServiceImport,
 };
 use self::probe_spec::ProbeSpec;
 pub use self::routes::{
@@ -34,6 +35,7 @@ pub mod health;
 mod host_name;
 mod label;
 pub mod latency;
+mod load;
 mod note;
 mod objects;
 pub mod probe_spec;
@@ -165,57 +167,6 @@ pub enum ClusterAddress {
     Headless,
 }
 
-/// Used part of a capacity in ten-thousandths, from 0 to 10,000.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-#[serde(from = "u16", into = "u16")]
-pub struct Load(u16);
-
-/// Error for a text or number that is not a [`Load`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("load is not a number from 0 to 1")]
-pub struct LoadError;
-
-impl Load {
-    pub const FULL: Load = Load(10_000);
-
-    /// Makes a load from the used fraction of a capacity, from 0 to 1.
-    pub fn new(fraction: f64) -> Result<Load, LoadError> {
-        // The range does not contain NaN.
-        if (0.0..=1.0).contains(&fraction) { Ok(Load((fraction * 10_000.0).round() as u16)) } else { Err(LoadError) }
-    }
-
-    pub fn parse(text: &str) -> Result<Load, LoadError> {
-        text.trim().parse().map_err(|_| LoadError).and_then(Load::new)
-    }
-
-    /// Returns the used fraction of the capacity, from 0 to 1.
-    pub fn fraction(self) -> f64 {
-        f64::from(self.0) / 10_000.0
-    }
-
-    /// Returns the used part of the capacity in ten-thousandths, from 0 to 10,000.
-    pub fn ten_thousandths(self) -> u16 {
-        self.0
-    }
-
-    /// Makes a load from ten-thousandths. Values above 10,000 count as 10,000.
-    pub fn from_ten_thousandths(ten_thousandths: u16) -> Load {
-        Load(ten_thousandths.min(Load::FULL.0))
-    }
-}
-
-impl From<u16> for Load {
-    fn from(ten_thousandths: u16) -> Load {
-        Load::from_ten_thousandths(ten_thousandths)
-    }
-}
-
-impl From<Load> for u16 {
-    fn from(load: Load) -> u16 {
-        load.ten_thousandths()
-    }
-}
-
 /// Ready endpoint of a headless Service. It has a DNS name of its own: `HOSTNAME.CLUSTER.SERVICE.NAMESPACE.ZONE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pod {
@@ -263,6 +214,8 @@ pub struct ClusterBackend {
     /// True if the Service has `sessionAffinity: ClientIP`, see [`Service::sticky`].
     pub sticky: bool,
     pub overrides: AnnotationOverrides,
+    /// True if the annotation `signpost.dev/autoscaler` of the Service names an autoscaler.
+    pub names_autoscaler: bool,
     /// Share of the answers that a gradual drain of this service has moved away, in 255ths.
     pub drain_share: u8,
     /// Settings for probes of the external addresses; `None`: the defaults.
@@ -294,6 +247,7 @@ impl ClusterBackend {
             export_created_at: None,
             sticky: false,
             overrides: AnnotationOverrides::default(),
+            names_autoscaler: false,
             drain_share: 0,
             probe: None,
             bindings: Vec::new(),

@@ -5,9 +5,9 @@
 //! decides whether a candidate is in the answer, and its SRV priority. Within a band, the order is a weighted random
 //! one.
 //!
-//! 1. `view.rs` finds the candidates that the client can reach, and assigns bands by distance, load and health.
+//! 1. `view.rs` finds the candidates that the client can reach, and assigns bands by distance and health.
 //! 2. The [ladder](crate::ladder) ranks their failures. `group.rs` keeps the active group, and `selection.rs` selects its best
-//!    candidates.
+//!    candidates. While load or a gradual drain moves clients, `moves.rs` replaces some of them.
 //! 3. `addresses.rs`, `targets.rs`, `bindings.rs` or `alias.rs` orders the addresses, targets, address hints or host names
 //!    of the selected candidates. `limits.rs` decides how many addresses an answer has. The order comes from `order.rs`,
 //!    or from `affinity.rs` with session affinity.
@@ -27,6 +27,7 @@ mod bindings;
 mod candidate;
 mod group;
 mod limits;
+mod moves;
 mod order;
 mod role;
 mod selection;
@@ -38,10 +39,12 @@ pub(crate) use addresses::AddressSource;
 pub(crate) use alias::TieBreaker;
 pub(crate) use bindings::MAX_HINTS;
 pub(crate) use candidate::VisibleCandidate;
+pub use moves::ExpectedMove;
+pub(crate) use moves::{LeftCluster, MoveScope};
 pub use role::CandidateRole;
 pub(crate) use role::CandidateRoles;
 pub(crate) use selection::Selection;
 pub use selection::{Band, Omission};
 pub(crate) use targets::{RequestedPorts, SrvNumbers, TargetName, Targets};
-pub(crate) use uniform::{CandidateLoads, EqualCandidates, RankedAddress, RankedGateways, UniformTargets};
+pub(crate) use uniform::{EqualCandidates, RankedAddress, RankedGateways, UniformTargets};
 pub(crate) use view::{Scratch, ServiceView};

@@ -94,9 +94,14 @@ pub fn write_query(id: u16, number: u32, zone: &str, out: &mut Vec<u8>) {
 /// Creates the services with EndpointSlices.
 pub fn create_services(cluster: &Cluster, services: u32) -> Result<(), Box<dyn Error>> {
     create_from(cluster, services, &namespace_entry, &|number| service_entry(number, ingress(number)))?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let numbers: Vec<u32> = (0..services).collect();
-    runtime.block_on(put_all(cluster, &numbers, &|number| slice_entry(number, true)))
+    put(cluster, &numbers, &|number| slice_entry(number, true))
+}
+
+/// Writes the entry for each of `numbers` into etcd.
+pub fn put(cluster: &Cluster, numbers: &[u32], entry: &dyn Fn(u32) -> Entry) -> Result<(), Box<dyn Error>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(put_all(cluster, numbers, entry))
 }
 
 /// Creates Namespaces and Services from these entries while the API server is running. With 100,000 Services at its
@@ -113,14 +118,12 @@ pub fn create_from(
     assert!(services <= MAX_SERVICES, "expected at most {MAX_SERVICES} services, not {services}");
     let namespaces: Vec<u32> = (0..services).step_by(SERVICES_PER_NAMESPACE as usize).collect();
     let numbers: Vec<u32> = (0..services).collect();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let put = |numbers: &[u32], entry: &dyn Fn(u32) -> Entry| runtime.block_on(put_all(cluster, numbers, entry));
     // This is the order in which Kubernetes creates the objects. The API server would repair a Service
     // without a known IPAddress object, which takes minutes and would disturb the measurements.
-    put(&namespaces, namespace)?;
-    put(&numbers, &address_entry)?;
+    put(cluster, &namespaces, namespace)?;
+    put(cluster, &numbers, &address_entry)?;
     wait_for_controller(cluster, "ipaddresses", services)?;
-    put(&numbers, service)?;
+    put(cluster, &numbers, service)?;
     wait_for_controller(cluster, "services", services)
 }
 

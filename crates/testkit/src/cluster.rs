@@ -11,13 +11,14 @@ use std::fs::{self, File};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustix::process::Signal;
+use serde_json::json;
 use tempfile::TempDir;
 
 pub use self::credentials::User;
@@ -197,7 +198,7 @@ impl Cluster {
         let authority = fs::read(self.directory.path().join("certificates/apiserver.crt"))
             .expect("the API server has written its certificate");
         let authority = BASE64_STANDARD.encode(authority);
-        let text = serde_json::json!({
+        let text = json!({
             "apiVersion": "v1",
             "kind": "Config",
             "clusters": [{"name": "c", "cluster": {
@@ -272,6 +273,39 @@ impl Cluster {
         let file = file.display().to_string();
         let arguments = [&["kubeconfig", "--context", &self.name, &file], options].concat();
         self.run_script(crate::signpost::program(), &arguments).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Gives a workload an autoscaler with a CPU target of 50 %, and writes the status for one pod at `percent`. As with a
+    /// controller, the status differs each time.
+    pub fn report_cpu(&self, namespace: &str, workload: &str, percent: u32) {
+        static REPORTS: AtomicU32 = AtomicU32::new(0);
+        let cpu = |key: &str, values| json!([{"type": "Resource", "resource": {"name": "cpu", key: values}}]);
+        let autoscaler = json!({
+            "apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler",
+            "metadata": {"name": workload, "namespace": namespace},
+            "spec": {
+                "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": workload},
+                "maxReplicas": 10,
+                "metrics": cpu("target", json!({"type": "Utilization", "averageUtilization": 50})),
+            },
+        });
+        self.apply(&autoscaler.to_string());
+
+        let microcores = percent * 10_000 + REPORTS.fetch_add(1, Ordering::Relaxed);
+        let current = json!({"averageUtilization": percent, "averageValue": format!("{microcores}u")});
+        let status = json!({"currentReplicas": 1, "desiredReplicas": 1, "currentMetrics": cpu("current", current)});
+        let patch = json!({"status": status}).to_string();
+        self.kubectl(&[
+            "patch",
+            "hpa",
+            workload,
+            "-n",
+            namespace,
+            "--subresource=status",
+            "--type=merge",
+            "-p",
+            &patch,
+        ]);
     }
 
     /// Waits until the API server has filled its cache of a new kind, such as `signpost.dev/v1alpha1/serviceloads`. Until
@@ -405,7 +439,7 @@ impl Cluster {
     pub fn start_exec_server(&self, address: &str, directory: &Path) -> Process {
         let search = env::var("PATH").expect("PATH is set");
         let search = format!("{}:{search}", directory.display());
-        let commands = serde_json::json!({
+        let commands = json!({
             "apiVersion": "kwok.x-k8s.io/v1alpha1",
             "kind": "ClusterExec",
             "metadata": {"name": "commands"},

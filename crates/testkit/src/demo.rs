@@ -20,6 +20,9 @@ use crate::{check_equal, free_port, loopback, repository, try_wait_for, wait_for
 pub const SERVICE: &str = "my-service.my-namespace.my-federation.my-domain.com";
 pub const EXTERNAL: [&str; 3] = ["104.197.117.10", "104.197.74.77", "104.197.38.157"];
 pub const INTERNAL: [&str; 3] = ["10.0.153.185", "104.197.74.77", "104.197.38.157"];
+pub const BUSY_SERVICE: &str = "busy-service.my-namespace.my-federation.my-domain.com";
+/// File in each cluster with the objects of [`BUSY_SERVICE`].
+pub const BUSY_MANIFEST: &str = "busy-service.yaml";
 /// Metric that counts successful reloads.
 pub const APPLIED: &str = r#"signpost_config_reloads_total{result="applied"}"#;
 
@@ -36,8 +39,18 @@ pub struct Demo {
 }
 
 impl Demo {
+    /// Returns the demo with only [`SERVICE`], so that its answers do not change with time.
     #[expect(clippy::new_without_default, reason = "copies files")]
     pub fn new() -> Demo {
+        let demo = Demo::with_busy_service();
+        for cluster in 1..=3 {
+            fs::remove_file(demo.manifest(cluster, BUSY_MANIFEST)).expect("the demo has this file");
+        }
+        demo
+    }
+
+    /// Returns the whole demo, in which cluster-1 is overloaded for [`BUSY_SERVICE`].
+    pub fn with_busy_service() -> Demo {
         Demo::of("demo.yaml", &["config/demo/cluster-1", "config/demo/cluster-2", "config/demo/cluster-3"])
     }
 
@@ -267,6 +280,14 @@ addressType: IPv4
 endpoints: [{{addresses: [10.244.77.1], conditions: {{ready: true}}}}]
 ports: [{{name: http, port: 80, protocol: TCP}}]
 "
+    )
+}
+
+/// Returns the YAML of a ServiceLoad that is valid for an hour.
+pub fn service_load(name: &str, namespace: &str, load: f64) -> String {
+    format!(
+        "---\napiVersion: signpost.dev/v1alpha1\nkind: ServiceLoad\nmetadata: {{name: {name}, namespace: {namespace}}}\n\
+         spec: {{load: {load}, validForSeconds: 3600}}\n"
     )
 }
 

@@ -251,7 +251,8 @@ impl Signpost {
         (status, String::from_utf8_lossy(&stdout).into_owned())
     }
 
-    fn output(&self, words: &[&str]) -> Output {
+    /// Runs a command of the program with this configuration. Returns its exit status and both outputs.
+    pub fn output(&self, words: &[&str]) -> Output {
         let mut command = Command::new(program());
         command.args(words).arg("--config").arg(self.config()).output().expect("the program starts")
     }
@@ -315,7 +316,8 @@ impl Signpost {
 
     /// Returns the end of the log without the failures of applications. Most tests have neither pods nor load balancers.
     pub fn log_without_failovers(&self) -> String {
-        let is_failover = |line: &str| line.contains(" stops serving ") || line.contains("probe has never succeeded");
+        let marks = [" stops serving ", " is overloaded for ", "probe has never succeeded"];
+        let is_failover = |line: &str| marks.iter().any(|mark| line.contains(mark));
         self.log().split_inclusive('\n').filter(|line| !is_failover(line)).collect()
     }
 

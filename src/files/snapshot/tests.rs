@@ -2,7 +2,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use signpost_core::model::{
-    AnnotationOverrides, ClusterAddress, Endpoint, Exposure, Load, MinReady, Port, Protocol, directive::DirectiveAction,
+    AnnotationOverrides, ClusterAddress, Endpoint, Exposure, MinReady, Port, Protocol, directive::DirectiveAction,
 };
 use signpost_core::settings::{ExportRule, Namespaces};
 
@@ -47,7 +47,6 @@ fn sample_objects() -> (Vec<ServiceObjects>, ServiceExport, ServiceImport, Objec
         overrides: AnnotationOverrides {
             weight: Some(7),
             ttl: Some(60),
-            load: Load::new(0.75).ok(),
             priority: Some(1),
             min_ready: MinReady::parse("50%"),
         },
@@ -125,6 +124,7 @@ fn write(directory: &Path) -> ClusterSnapshot {
         overdue: vec![key("n/empty")],
         health: Vec::new(),
         waits,
+        loads: SavedLoads::default(),
     }
 }
 

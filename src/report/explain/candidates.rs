@@ -15,6 +15,7 @@ use signpost_core::routing::Omission;
 use signpost_core::settings::Config;
 
 use crate::report::client::ExplainRequest;
+use crate::report::load::{NameLoad, describe_passing, share_percent};
 use crate::report::message::{binding, hints};
 use crate::report::{age, notes, percent, strings};
 
@@ -35,9 +36,15 @@ pub struct ExplainedCandidate {
     pub round_trip_milliseconds: Option<f64>,
     pub ready: bool,
     pub weight: u16,
-    /// Percentage of answers in which less preferred clusters come before this one, because of its load or a gradual drain.
-    pub shed_percent: u8,
+    /// True if the cluster offers answers to other clusters because of its load.
     pub overloaded: bool,
+    /// Percentage of the cluster's answers that `receivers` take because of its load.
+    pub passes_percent: u8,
+    /// Clusters that take answers of this one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub receivers: Vec<String>,
+    /// Percentage of the cluster's answers that a gradual drain has moved away.
+    pub draining_percent: u8,
     pub addresses: Vec<IpAddr>,
     /// Addresses that this answer contains, as records or as hints of HTTPS and SVCB records.
     pub returned: Vec<IpAddr>,
@@ -131,6 +138,9 @@ pub(super) struct ClusterNotes<'a> {
     pub notes: Vec<Note>,
     /// Remaining time of each cluster that waits to return.
     pub waits: BTreeMap<ClusterId, Duration>,
+    pub loads: BTreeMap<ClusterId, NameLoad>,
+    /// Value of the zone's key `autoscalers`.
+    pub zone_uses_autoscalers: bool,
 }
 
 impl ClusterNotes<'_> {
@@ -144,6 +154,26 @@ impl ClusterNotes<'_> {
         let wait =
             self.waits.get(&backend.cluster).map(|time| format!("waits {} more to return", age(time.as_secs_f64())));
         backend.shortfall().or(wait)
+    }
+
+    /// Returns the reason why the clients of an overloaded cluster stay, given that no cluster takes them. Returns `None` if
+    /// the cluster is not overloaded.
+    fn why_clients_stay(&self, service: &ServiceExplanation, candidate: &CandidateExplanation) -> Option<&'static str> {
+        const NO_ROOM: &str = "no other cluster that this client may use shows room";
+        let load = self.loads.get(&self.backend(&candidate.name)?.cluster).filter(|load| load.is_overloaded)?;
+        Some(if load.has_published_overload {
+            NO_ROOM
+        } else if self.config.is_publishing {
+            "autoscalers do not count for `signpost publish`"
+        } else if !self.zone_uses_autoscalers {
+            "the zone has `autoscalers: false`"
+        } else if service.is_sticky {
+            "autoscalers do not count with session affinity"
+        } else if candidate.view.as_ref().is_some_and(|view| view.has_share) {
+            "autoscalers do not count in a group with shares"
+        } else {
+            NO_ROOM
+        })
     }
 
     /// Returns the text of the first note on `cluster` that is in `categories`, if the cluster has a backend.
@@ -170,11 +200,15 @@ pub(super) fn explain_candidates(
         let is_unresponsive = candidate.view.as_ref().is_some_and(|view| view.unresponsive);
         (band.is_none(), band, is_unresponsive, &candidate.name)
     });
-    candidates.iter().map(|candidate| explain_candidate(config, candidate, origin, request, &answer, known)).collect()
+    candidates
+        .iter()
+        .map(|candidate| explain_candidate(config, service, candidate, origin, request, &answer, known))
+        .collect()
 }
 
 fn explain_candidate(
     config: &Config,
+    service: &ServiceExplanation,
     candidate: &CandidateExplanation,
     origin: &ClientOrigin,
     request: &ExplainRequest,
@@ -212,6 +246,22 @@ fn explain_candidate(
     {
         reason += &format!("; {}", step.label());
     }
+
+    let load_move = candidate.view.as_ref().map(|view| view.load_move.clone()).unwrap_or_default();
+    let passes_percent = share_percent(load_move.share);
+    let takers = service.candidates.iter().filter(|other| load_move.receivers.contains(&other.cluster));
+    let receivers = strings(takers.map(|other| &other.name));
+    let why_clients_stay = known.and_then(|known| known.why_clients_stay(service, candidate));
+    if !receivers.is_empty() {
+        reason += &format!("; overloaded, {}", describe_passing(passes_percent, &receivers));
+    } else if let Some(cause) = why_clients_stay.filter(|_| band.is_some()) {
+        reason += &format!("; overloaded, but nobody takes its clients: {cause}");
+    }
+    let draining_percent = candidate.view.as_ref().map_or(0, |view| percent(view.drain_share));
+    if band.is_some() && draining_percent > 0 {
+        reason += &format!("; draining, {draining_percent} % of its answers have moved");
+    }
+
     let is_missing = band.is_some() && returned.is_empty() && returned_aliases.is_empty();
     if is_missing && let Some(cause) = answer.why_missing(candidate, &texts) {
         reason += &format!("; not returned: {cause}");
@@ -233,8 +283,10 @@ fn explain_candidate(
             (0, _) | (_, None) => candidate.weight,
             (_, Some(view)) => view.weight,
         },
-        shed_percent: percent(candidate.shedding.fraction),
-        overloaded: candidate.shedding.overloaded,
+        overloaded: !receivers.is_empty() || why_clients_stay.is_some(),
+        passes_percent,
+        receivers,
+        draining_percent,
         addresses,
         returned,
         aliases,
@@ -281,12 +333,14 @@ impl AnswerTargets {
     /// ask for the service's addresses, or if the candidate has none of that family.
     fn why_missing<'t>(&self, candidate: &CandidateExplanation, texts: &'t OmissionTexts) -> Option<&'t str> {
         let has_share = candidate.view.as_ref().is_some_and(|view| view.has_share);
+        let can_move = candidate.view.as_ref().is_some_and(|view| view.load_move.share > 0.0 || view.drain_share > 0);
         match candidate.role.omission(self.wants_ipv4?) {
             Some(Omission::NoAddress) => None,
             Some(omission) => Some(texts.of(omission)),
             None if has_share => Some(texts.of(Omission::NotDrawn)),
             None if self.one_cluster_per_answer => Some("a CNAME allows one cluster per answer"),
             None if self.addresses.is_empty() => None,
+            None if can_move => Some("this answer has moved, or is limited by the answer mode or maxAnswers"),
             None => Some("limited by the answer mode or maxAnswers"),
         }
     }
@@ -374,17 +428,10 @@ fn band_reason(candidate: &CandidateExplanation, band: u8, distance: &str, texts
         reasons.push("addresses of the ServiceImport".to_owned());
     }
 
-    // The band of a suspect candidate does not depend on its load.
-    let is_overloaded = view.band.is_overloaded() && (candidate.shedding.overloaded || !view.suspect);
     if candidate.mass_unready {
-        let rank = if is_overloaded { "after all other clusters" } else { "but no other cluster is healthier" };
+        let is_last = view.band.is_behind_all_distances();
+        let rank = if is_last { "after all other clusters" } else { "but no other cluster is healthier" };
         reasons.push(format!("most services of the cluster became unready at once, {rank}"));
-    } else if is_overloaded {
-        reasons.push("overloaded, after all other clusters".to_owned());
-    } else if candidate.shedding.overloaded {
-        reasons.push("all clusters are overloaded, load is ignored".to_owned());
-    } else if candidate.shedding.fraction > 0 {
-        reasons.push(format!("sheds {} %", percent(candidate.shedding.fraction)));
     }
 
     let step = view.standing.rank(Family::Better).step();

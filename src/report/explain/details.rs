@@ -3,11 +3,11 @@
 use serde::{Deserialize, Serialize};
 use signpost_core::directives::TrackedDirective;
 use signpost_core::health::{AddressState, HealthMonitor};
-use signpost_core::load::{LoadSource, LoadSubject};
 use signpost_core::model::health::ProbedAddress;
 use signpost_core::model::{ClusterBackend, ClusterId, FederatedKey, Health};
 
 use crate::report::directives::DirectiveStatus;
+use crate::report::load::ExplainedLoad;
 use crate::report::status::{KeptReason, LOST};
 use crate::report::{Inspector, strings};
 
@@ -20,9 +20,9 @@ pub struct ServiceDetails {
     /// Directives for this service or for a whole cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directives: Vec<DirectiveStatus>,
-    /// Unexpired load values that clusters report for this service, or for themselves as a whole.
+    /// Loads of the Services behind the name and of whole clusters, or the reasons why there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub loads: Vec<PublishedLoad>,
+    pub loads: Vec<ExplainedLoad>,
     /// Last contact with each cluster that has the service. Clusters from manifests are not listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contacts: Vec<ClusterContact>,
@@ -47,20 +47,6 @@ pub struct ClusterContact {
     /// Ports without a ready endpoint, if the service has ready endpoints for other ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unready_ports: Vec<String>,
-}
-
-/// Utilisation that a cluster reports for a service or for itself, and that currently applies to answers.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct PublishedLoad {
-    pub cluster: String,
-    /// Used part of the capacity, from 0 to 1.
-    pub load: f64,
-    /// Where the load was reported: `annotation of NAMESPACE/SERVICE`, `annotation of a route or Gateway`, `ServiceLoad
-    /// NAMESPACE/SERVICE`, or `ClusterLoad` for the whole cluster.
-    pub source: String,
-    /// Time until the load expires if it is not updated. `None`: it does not expire.
-    pub expires_seconds: Option<f64>,
 }
 
 /// Verdict on a probed external address.
@@ -120,16 +106,17 @@ impl ServiceDetails {
             }
         }
 
+        let mut clusters = Vec::new();
         for (id, cluster) in control.config().clusters_with_ids() {
             if !is_candidate(cluster.name.as_str()) {
                 continue;
             }
-            let backend = backend_in(backends, id);
-            details.loads.extend(published_loads(state, id, service, backend));
+            clusters.push(id);
             if cluster.is_watched() {
-                details.contacts.push(ClusterContact::new(state, id, backend));
+                details.contacts.push(ClusterContact::new(state, id, backend_in(backends, id)));
             }
         }
+        details.loads = ExplainedLoad::of_name(state, service, backends, &clusters);
         details
     }
 }
@@ -149,24 +136,6 @@ impl ClusterContact {
     }
 }
 
-impl PublishedLoad {
-    /// Returns the load that `cluster` currently reports for `subject`, if any.
-    fn find(state: &Inspector<'_>, cluster: ClusterId, subject: LoadSubject) -> Option<PublishedLoad> {
-        let (load, origin) = state.control.loads().published(&subject, state.now)?;
-        let source = match (subject, origin) {
-            (LoadSubject::Service(_, FederatedKey::Host(_)), _) => "annotation of a route or Gateway".to_owned(),
-            (LoadSubject::Service(_, key), LoadSource::Annotation) => format!("annotation of {key}"),
-            (LoadSubject::Service(_, key), LoadSource::Object { .. }) => format!("ServiceLoad {key}"),
-            (LoadSubject::Cluster(_), _) => "ClusterLoad".to_owned(),
-        };
-        let expires_seconds = match origin {
-            LoadSource::Annotation => None,
-            LoadSource::Object { until } => Some((until - state.now).as_secs_f64()),
-        };
-        Some(PublishedLoad { cluster: state.cluster_name(cluster), load: load.fraction(), source, expires_seconds })
-    }
-}
-
 fn backend_in(backends: &[ClusterBackend], cluster: ClusterId) -> Option<&ClusterBackend> {
     backends.iter().find(|backend| backend.cluster == cluster)
 }
@@ -179,22 +148,6 @@ fn applies_to(tracked: &TrackedDirective<'_>, service: &FederatedKey, backend: O
     let routed = backend.map(ClusterBackend::routed_services);
     let is_only_backend = matches!(routed, Some([only]) if target.as_service() == Some(only));
     target == service || is_only_backend
-}
-
-/// Returns the current utilisation values that a cluster reports for its backend of the service, for the backend Services
-/// of a host name, and for the whole cluster.
-fn published_loads(
-    state: &Inspector<'_>,
-    cluster: ClusterId,
-    service: &FederatedKey,
-    backend: Option<&ClusterBackend>,
-) -> Vec<PublishedLoad> {
-    let routed = backend.into_iter().flat_map(ClusterBackend::routed_services).cloned().map(FederatedKey::from);
-    let subjects = [service.clone()].into_iter().chain(routed).map(|key| LoadSubject::Service(cluster, key));
-    subjects
-        .chain([LoadSubject::Cluster(cluster)])
-        .filter_map(|subject| PublishedLoad::find(state, cluster, subject))
-        .collect()
 }
 
 /// Returns the addresses of a service with their verdicts and votes, as `signpost explain` shows them.

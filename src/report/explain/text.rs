@@ -4,7 +4,7 @@ use std::fmt;
 
 use signpost_core::location::SUBNET_BITS;
 
-use super::details::{AddressHealth, ClusterContact, PublishedLoad, ServiceDetails, VoteStatus};
+use super::details::{AddressHealth, ClusterContact, ServiceDetails, VoteStatus};
 use super::{
     AnswerText, CandidateOrigin, ClientLocation, ExplainedCandidate, ExplainedService, Explanation, UnexportedBackend,
 };
@@ -104,7 +104,7 @@ impl fmt::Display for ExplainedService {
         }
         writeln!(f)?;
 
-        let head = ["BAND", "CLUSTER", "DISTANCE", "WEIGHT", "SHED", "READY", "ADDRESSES", "REASON"];
+        let head = ["BAND", "CLUSTER", "DISTANCE", "WEIGHT", "PASSES", "READY", "ADDRESSES", "REASON"];
         let mut rows = vec![head.map(str::to_owned)];
         rows.extend(self.candidates.iter().map(candidate_row));
         columns(f, "  ", &rows)?;
@@ -161,7 +161,7 @@ fn candidate_row(candidate: &ExplainedCandidate) -> [String; 8] {
         candidate.cluster.clone(),
         distance,
         candidate.weight.to_string(),
-        format!("{} %", candidate.shed_percent),
+        format!("{} %", candidate.passes_percent),
         if candidate.ready { "yes" } else { "no" }.to_owned(),
         if targets.is_empty() { "-".to_owned() } else { targets.join(" ") },
         candidate.reason.clone(),
@@ -209,17 +209,6 @@ impl fmt::Display for ClusterContact {
         }
         if *unresponsive {
             write!(f, "; unresponsive")?;
-        }
-        Ok(())
-    }
-}
-
-impl fmt::Display for PublishedLoad {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let PublishedLoad { cluster, load, source, expires_seconds } = self;
-        write!(f, "{cluster}: {:.0} %, from {source}", 100.0 * load)?;
-        if let Some(seconds) = expires_seconds {
-            write!(f, ", expires in {}", age(*seconds))?;
         }
         Ok(())
     }

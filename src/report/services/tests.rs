@@ -81,7 +81,7 @@ async fn invalid_filters_are_rejected() {
     let error = async |filter: ServiceFilter| search(filter).await.unwrap_err().to_string();
     let misspelt = ServiceFilter { state: Some("dwon".to_owned()), ..ServiceFilter::default() };
     let names =
-        "unhealthy, down, notReady, suspect, overloaded, drained, shedding, healthy, withheld, rejected, notExported";
+        "unhealthy, down, notReady, suspect, overloaded, drained, draining, healthy, withheld, rejected, notExported";
     assert_eq!(error(misspelt).await, format!("state \"dwon\" is unknown: use {names}"));
     let limit = ServiceFilter { limit: Some(501), ..ServiceFilter::default() };
     assert_eq!(error(limit).await, "limit 501 is out of range (1 to 500)");

@@ -2,7 +2,7 @@ use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use signpost_core::control::{Action, Control, Environment, Event};
+use signpost_core::control::{Action, Control, Environment, Event, Overload};
 use signpost_core::index::{Object, Update};
 use signpost_core::ladder::NameState;
 use signpost_core::metrics::Scrape;
@@ -190,6 +190,15 @@ fn the_table_shows_clusters_and_problems() {
             own_ballot_counted: Some(false),
         }),
         directives: vec![],
+        overloads: vec![OverloadStatus::from(&Overload {
+            cluster: label("a"),
+            service: None,
+            measurement: None,
+            passes: 0.2,
+            moved: 0.001,
+            receivers: vec![label("bb")],
+        })],
+        overloads_omitted: 2,
         federation: Some(ControlPlaneStatus::Unavailable("127.0.0.1:8056: refused".to_owned())),
         problems: vec!["a load balancer's host name cannot be resolved".to_owned()],
     };
@@ -201,6 +210,8 @@ zones      z. (federation); 4 names of services and namespaces
 listeners  127.0.0.1:53 external
 health     1 up, 3 suspect, 4 down (quorum: majority); other instances do not get the votes of this one
 warning    the distance to a is unknown
+overload   a: the whole cluster is overloaded (its load is no longer known); passes 1 % of its answers on to bb
+overload   and 2 more
 problem    a load balancer's host name cannot be resolved
 problem    bb: cannot read Services: refused
 latency    a: 71.5 ms to bb

@@ -6,7 +6,7 @@ use std::num::NonZeroU16;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use signpost_core::model::{AnnotationOverrides, Label, Load, Protocol, Reason, ServiceKey, parse_seconds};
+use signpost_core::model::{AnnotationOverrides, Label, Protocol, Reason, ServiceKey, parse_seconds};
 
 use crate::source::problem::Fault;
 use crate::source::raw::RawMeta;
@@ -130,8 +130,7 @@ pub(super) fn set_override(overrides: &mut AnnotationOverrides, name: &str, valu
             let ttl = parse_seconds(value).and_then(|ttl| ttl.try_into().ok()).filter(|ttl| TTL_SECONDS.contains(ttl));
             set_or_fault(&mut overrides.ttl, ttl, Fault::INVALID_TTL)
         }
-        "load" => set_or_fault(&mut overrides.load, Load::parse(value).ok(), Fault::INVALID_LOAD_ANNOTATION),
-        "min-ready" => Some(Fault::ANNOTATION_OF_OTHER_KIND),
+        "autoscaler" | "min-ready" => Some(Fault::ANNOTATION_OF_OTHER_KIND),
         _ => Some(Fault::UNKNOWN_ANNOTATION),
     }
 }

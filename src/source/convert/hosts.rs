@@ -157,7 +157,7 @@ pub(super) fn route_annotations(
             "hostname" if matches!(kind, AnnotatedKind::Route | AnnotatedKind::Ingress) => None,
             "internal" if has_load_balancer => None,
             "hostname" | "internal" => Some(Fault::ANNOTATION_OF_OTHER_KIND),
-            "address" | "weight" | "priority" | "ttl" | "load" | "probe" if kind == AnnotatedKind::ListenerSet => {
+            "address" | "weight" | "priority" | "ttl" | "probe" if kind == AnnotatedKind::ListenerSet => {
                 Some(Fault::ANNOTATION_OF_OTHER_KIND)
             }
             "address" => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use foldhash::quality::FixedState;
 use serde::Deserialize;
 use signpost_core::index::{CLUSTER_LOAD_NAME, Object};
-use signpost_core::model::{Category, Load, LoadReport, Reason, ServiceKey};
+use signpost_core::model::{Category, LoadReport, Reason, ServiceKey, Utilization};
 
 use super::conversion::{Conversion, Unconverted};
 use super::fields::service_key;
@@ -55,7 +55,7 @@ fn load_report(raw: &RawObject<LoadSpec>, service: Option<ServiceKey>, omitted: 
         Some(NumberOrText::Text(text)) => text.as_str(),
         None => "null",
     };
-    let mut load = Load::parse(text).ok();
+    let mut load = Utilization::parse(text).ok();
     if load.is_none() {
         omitted.push(Fault::INVALID_LOAD.at("spec.load", text));
     }

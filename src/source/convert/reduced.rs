@@ -11,9 +11,9 @@ use signpost_core::index::{Object, ObjectKey, ObjectKind};
 use signpost_core::model::directive::{Directive, DirectiveAction, MAX_DRAIN_DURATION};
 use signpost_core::model::probe_spec::{ProbeSpec, is_grpc_route, is_path};
 use signpost_core::model::{
-    Alpn, AnnotationOverrides, Category, ClusterAddress, Condition, EndpointSlice, Exposure, Gateway, GatewayAddresses,
-    GatewayKind, HTTPS_SCHEME, MAX_PORTS, NamespaceSelector, Port, Reason, Route, RouteAnnotations, RouteBackend,
-    RouteKind, RouteRule, Service, ServiceBinding, is_host_name,
+    Alpn, AnnotationOverrides, AutoscalerAnnotation, Category, ClusterAddress, Condition, EndpointSlice, Exposure,
+    Gateway, GatewayAddresses, GatewayKind, HTTPS_SCHEME, MAX_PORTS, NamespaceSelector, Port, Reason, Route,
+    RouteAnnotations, RouteBackend, RouteKind, RouteRule, Service, ServiceBinding, is_host_name,
 };
 use signpost_core::settings::ClusterConfig;
 use signpost_core::table::missing_export;
@@ -130,6 +130,8 @@ fn decode_json(
                 namespace.labels.iter().all(|(key, value)| is_within_limits(key, std::slice::from_ref(value)));
             check_length("labels", namespace.labels.len(), MAX_LABELS).and(require("labels", is_short))
         }
+        // The key contains the name, and the reader has checked it.
+        Object::Autoscaler(autoscaler) => require("podMillicores", autoscaler.pod_millicores != Some(0)),
         Object::Load(report) => {
             require("validFor", VALIDITY_SECONDS.contains(&report.valid_for.as_secs().cast_signed()))
         }
@@ -152,6 +154,9 @@ fn check_service(service: &Service) -> Checked {
     }
     if let Some(gateway) = &service.gateway {
         subdomain("gateway", &gateway.name)?;
+    }
+    if let Some(AutoscalerAnnotation::Named(name)) = service.autoscaler.as_deref() {
+        subdomain("autoscaler", name)?;
     }
     check_ports(&service.ports)?;
     check_overrides(&service.overrides)?;
@@ -286,7 +291,7 @@ fn check_annotations(annotations: &RouteAnnotations) -> Checked {
 }
 
 fn check_overrides(overrides: &AnnotationOverrides) -> Checked {
-    let AnnotationOverrides { weight, ttl, priority, load: _, min_ready: _ } = *overrides;
+    let AnnotationOverrides { weight, ttl, priority, min_ready: _ } = *overrides;
     require("weight", weight <= Some(AnnotationOverrides::MAX_WEIGHT))?;
     require("priority", priority <= Some(AnnotationOverrides::MAX_PRIORITY))?;
     require("ttl", ttl.is_none_or(|ttl| TTL_SECONDS.contains(&ttl)))

@@ -7,14 +7,15 @@ use serde::{Deserialize, Deserializer};
 use signpost_core::index::Object;
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::model::{
-    AnnotationOverrides, ClusterAddress, Exposure, GatewayAddresses, MAX_PORTS, MinReady, Port, Reason, Service,
-    ServiceBinding,
+    AnnotationOverrides, AutoscalerAnnotation, ClusterAddress, Exposure, GatewayAddresses, MAX_PORTS, MinReady, Port,
+    Reason, Service, ServiceBinding,
 };
 use signpost_core::table::missing_export;
 
 use super::conversion::{Conversion, Unconverted};
 use super::fields::{
-    ADDRESSES, PortNames, first_entries, port_name, port_number, protocol, service_key, set_override, usable_address,
+    ADDRESSES, PortNames, first_entries, port_name, port_number, protocol, service_key, set_override, subdomain,
+    usable_address,
 };
 use super::gateways::labelled_gateway;
 use super::hosts::{parse_targets, service_route};
@@ -131,7 +132,7 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
     let has_address =
         exposure == Exposure::LoadBalancer || route.as_ref().is_some_and(|route| !route.annotations.target.is_empty());
     let is_only_gateway = gateway.is_some() && route.is_none();
-    let AnnotationValues { overrides, probe } =
+    let AnnotationValues { overrides, probe, autoscaler } =
         parse_annotations(metadata, has_address, &ports, is_only_gateway, omitted);
 
     Ok(Object::Service(Service {
@@ -145,6 +146,7 @@ pub(super) fn service(raw: &RawService, conversion: &mut Conversion<'_>) -> Resu
         replaced_status,
         is_internal: balancer.is_internal == Some(true),
         is_external_name,
+        autoscaler: autoscaler.map(Box::new),
         is_node_port: spec.r#type == "NodePort",
         gateway: gateway.map(Box::new),
         ports,
@@ -183,6 +185,7 @@ fn bindings(raw: &[ServicePort], ports: &[Port]) -> Vec<ServiceBinding> {
 struct AnnotationValues {
     overrides: AnnotationOverrides,
     probe: Option<ProbeSpec>,
+    autoscaler: Option<AutoscalerAnnotation>,
 }
 
 /// Parses the annotations. An invalid one is added to `omitted` and does not affect the others. `is_only_gateway` is true
@@ -194,7 +197,7 @@ fn parse_annotations(
     is_only_gateway: bool,
     omitted: &mut Vec<Reason>,
 ) -> AnnotationValues {
-    let mut values = AnnotationValues { overrides: AnnotationOverrides::default(), probe: None };
+    let mut values = AnnotationValues { overrides: AnnotationOverrides::default(), probe: None, autoscaler: None };
     for annotation in metadata.settings() {
         let name = annotation.name;
         let value = &*annotation.value;
@@ -211,6 +214,15 @@ fn parse_annotations(
                 }
                 Err(error) => Some(Fault::invalid_probe(error)),
             },
+            "autoscaler" => {
+                let is_valid = subdomain("", value).is_ok();
+                values.autoscaler = Some(if is_valid && value != "none" {
+                    AutoscalerAnnotation::Named(value.into())
+                } else {
+                    AutoscalerAnnotation::None
+                });
+                (!is_valid).then_some(Fault::INVALID_AUTOSCALER_NAME)
+            }
             "min-ready" => {
                 values.overrides.min_ready = MinReady::parse(value);
                 values.overrides.min_ready.is_none().then_some(Fault::INVALID_MIN_READY)

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use signpost_core::model::{
-    AnnotationOverrides, Category, ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Load, MAX_PORTS, Port,
-    Protocol, Reason, Service, ServiceKey,
+    AnnotationOverrides, Category, ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, MAX_PORTS, Port, Protocol,
+    Reason, Service, ServiceKey,
 };
 use signpost_core::settings::{ExportRule, Namespaces};
 
 use super::*;
 
+mod autoscalers;
 mod protobuf;
 mod routes;
 mod services;
@@ -152,7 +153,7 @@ fn published_loads_are_validated() {
                 panic!("{text}")
             };
             assert_eq!(omitted, [], "{text}");
-            assert_eq!(got.load.map(Load::ten_thousandths), Some(*load), "{text}");
+            assert_eq!(got.load.map(u16::from), Some(*load), "{text}");
             assert_eq!(got.valid_for, Duration::from_secs(*seconds), "{text}");
             assert_eq!(got.service.map(|key| key.to_string()), meta.contains("web").then(|| "shop/web".to_owned()));
             fingerprints.insert(got.fingerprint);

@@ -8,7 +8,8 @@ use serde_json::Value;
 use signpost_core::model::health::{HostFamily, Vote};
 use signpost_core::model::probe_spec::ProbeSpec;
 use signpost_core::model::{
-    Alpn, BackendPort, ClusterAddress, Condition, GatewayKind, ListenerProtocol, MinReady, Protocol, Reason, RouteKind,
+    Alpn, AutoscalerAnnotation, BackendPort, ClusterAddress, Condition, GatewayKind, ListenerProtocol, MinReady,
+    Protocol, Reason, RouteKind,
 };
 
 use super::Fault;
@@ -36,6 +37,7 @@ pub(super) const OBJECT_FALLBACKS: &[Fallback] = &[
     variant::<Protocol>("service.readiness.*.unreadyPorts.*", "/protocol", OMITTED),
     variant::<ClusterAddress>("service.clusterAddress", "", r#"{"virtual":[]}"#),
     variant::<GatewayKind>("service.gateway", "/kind", OMITTED),
+    variant::<AutoscalerAnnotation>("service.autoscaler", "", r#""none""#),
     variant::<MinReady>("service.overrides.minReady", "", OMITTED),
     variant::<MinReady>("service.route.annotations.overrides.minReady", "", OMITTED),
     variant::<MinReady>("*.annotations.overrides.minReady", "", OMITTED),

@@ -96,11 +96,14 @@ impl<'a> KindStore<'a> {
             Requirement::Hosts if is_forbidden => {
                 "no permission to read this resource type, its host names are missing"
             }
-            Requirement::Optional | Requirement::Hosts => {
+            Requirement::Feature if is_forbidden => &format!(
+                "cannot read this cluster's {}, they have no effect: grant the permissions in config/rbac",
+                self.kind.plural()
+            ),
+            Requirement::Optional | Requirement::Feature | Requirement::Hosts => {
                 return info!(%cluster, %kind, error, "optional resource type not available, continuing without it");
             }
             Requirement::Votes => "cannot read this cluster's votes, they do not count",
-            Requirement::Directives => "cannot read this cluster's directives, no new ones are applied",
             Requirement::Configured { .. } | Requirement::Always => {
                 "resource type (CRD) not installed, checking again regularly"
             }
@@ -210,7 +213,7 @@ impl ReflectorStore for KindStore<'_> {
         let is_acceptable = match self.kind.spec().requirement {
             Requirement::Always => false,
             Requirement::Configured { .. } => error.reason() == ErrorReason::NotFound,
-            Requirement::Optional | Requirement::Votes | Requirement::Directives | Requirement::Hosts => {
+            Requirement::Optional | Requirement::Votes | Requirement::Feature | Requirement::Hosts => {
                 is_forbidden || error.reason() == ErrorReason::NotFound
             }
         };

@@ -66,6 +66,9 @@ mod tests {
             ("coordination.k8s.io/v1", "Lease", "signpost.dev/health", ManifestType::Other),
             ("discovery.k8s.io/v1", "EndpointSlice", "", ManifestType::Object(ObjectKind::EndpointSlice)),
             ("multicluster.x-k8s.io/v1alpha1", "ServiceExport", "", ManifestType::Object(ObjectKind::ServiceExport)),
+            ("autoscaling/v2", "HorizontalPodAutoscaler", "", ManifestType::Object(ObjectKind::Autoscaler)),
+            ("autoscaling/v1", "HorizontalPodAutoscaler", "", ManifestType::Other),
+            ("autoscaling/v2beta2", "HorizontalPodAutoscaler", "", ManifestType::Other),
             ("serving.knative.dev/v1", "Service", "", ManifestType::Other),
         ] {
             assert_eq!(

@@ -124,7 +124,8 @@ impl<'a> StreamDecoder<'a> {
             StreamLine::Ballot { .. } if !ObjectKind::Lease.is_read_from(config) => {}
             StreamLine::Ballot { instance, changes } => updates.extend(self.receive_ballot(instance, changes)?),
             StreamLine::Heartbeat { .. } if !self.stream.is_listed => {}
-            StreamLine::Heartbeat { contact_age_ms } => {
+            StreamLine::Heartbeat { contact_age_ms, autoscaler_status_age_ms } => {
+                status.set_autoscaler_status_age(autoscaler_status_age_ms.map(Duration::from_millis));
                 status.record_contact(Moment(status.now().0.saturating_sub(Duration::from_millis(contact_age_ms))));
             }
         }
@@ -148,6 +149,9 @@ impl<'a> StreamDecoder<'a> {
                 // An older version of Signpost does not know all kinds.
                 None => KindState::NotRead,
             };
+            // Each cluster may do without autoscalers. Their last figures must not stay, because they would never be renewed.
+            let lacks_autoscalers = kind == ObjectKind::Autoscaler && state == KindState::NotRead;
+            let state = if lacks_autoscalers { KindState::NotInstalled } else { state };
             self.stream.lists.insert(kind, (state, KindList::default()));
         }
     }
@@ -266,8 +270,10 @@ impl<'a> StreamDecoder<'a> {
             KindState::NotRead => Some("its peer does not read them; give both the same configuration"),
             KindState::Refused | KindState::Failed => Some("its peer cannot list them; the status there shows why"),
         };
-        // The cluster of another team has no TSIG secrets, and therefore no updates.
-        let is_optional = kind.spec().requirement == Requirement::Optional || kind == ObjectKind::AcmeUpdates;
+        // The cluster of another team has no TSIG secrets, and therefore no updates. Refused autoscalers have a report of
+        // their own, see `SourceStatus::missing_kinds`.
+        let is_optional = kind.spec().requirement == Requirement::Optional
+            || matches!(kind, ObjectKind::AcmeUpdates | ObjectKind::Autoscaler);
         let matters = !is_optional || state == KindState::Failed || self.filled_kinds.contains(&kind);
         let shown = problem.filter(|_| matters);
         if let Some(error) = shown

@@ -79,9 +79,12 @@ pub enum StreamLine {
         instance: String,
         changes: BTreeMap<String, String>,
     },
-    /// Time since the sender's last contact with its API server.
     Heartbeat {
+        /// Time since the sender's last contact with its API server.
         contact_age_ms: u64,
+        /// Time since the sender last saw the status of an autoscaler change; `None` if that is too long ago to matter.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        autoscaler_status_age_ms: Option<u64>,
     },
 }
 

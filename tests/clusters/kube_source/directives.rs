@@ -7,7 +7,7 @@ use signpost_testkit::dig::Dig;
 use signpost_testkit::signpost::{Setup, Signpost, ZONE};
 use signpost_testkit::wait_for;
 
-use super::{DEADLINE, INGRESS, direct, federation, publish, wait_for_answer};
+use super::{DEADLINE, INGRESS, check_answer, direct, federation, publish, wait_for_answer};
 
 /// Deadline for a directive to take effect at all instances. The actual times are printed.
 const DIRECTIVE_DEADLINE: Duration = Duration::from_secs(20);
@@ -64,8 +64,11 @@ fn directives_apply_at_all_instances() {
     // With a duration, the drain shifts the answers gradually.
     let begun = std::time::Instant::now();
     run(&instances, &["drain", "cluster-3/steered/cart", "--over", "10s"]);
-    expect_everywhere(&instances, "shifted", &INGRESS[..2]);
+    // Single answers omit the cluster long before the end.
+    let dig = Dig::at(instances[0].ports.external);
+    wait_for("the end of the shift", DEADLINE, || (0..100).try_for_each(|_| check_answer(&dig, &name, &INGRESS[..2])));
     assert!(begun.elapsed() > Duration::from_secs(9), "the shift was too fast: {:?}", begun.elapsed());
+    expect_everywhere(&instances, "shifted", &INGRESS[..2]);
     run(&instances, &["undrain", "cluster-3/steered/cart"]);
     expect_everywhere(&instances, "without directives again", &INGRESS);
     check_refused_commands(&clusters, &instances[0]);

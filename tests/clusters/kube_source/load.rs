@@ -1,14 +1,46 @@
-//! ServiceLoads, ClusterLoads, and the script that publishes them.
+//! Autoscalers, ServiceLoads, ClusterLoads, and the script that publishes them.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::thread;
 
 use signpost_testkit::cluster::Cluster;
-use signpost_testkit::signpost::{Setup, Signpost, http_get};
+use signpost_testkit::dig::Dig;
+use signpost_testkit::signpost::{MemberSource, Setup, Signpost, ZONE, http_get};
 use signpost_testkit::wait_for;
 
 use super::{DEADLINE, INGRESS, NEW_KIND_DEADLINE, direct, federation, publish};
+
+/// Checks that one of 20 answers for clients in the first cluster lists the second cluster first.
+fn moves_clients(signpost: &Signpost, service: &str) -> Result<(), String> {
+    for _ in 0..20 {
+        let addresses = Dig::at(signpost.ports.internal).addresses(&format!("{service}.load.{ZONE}"), "A")?;
+        if addresses.first().is_some_and(|first| first.to_string() == INGRESS[1]) {
+            return Ok(());
+        }
+    }
+    Err("the own cluster is always first".to_owned())
+}
+
+/// Tests that the status of autoscalers moves answers. The first cluster is read with the role of config/rbac.
+fn test_autoscalers(clusters: &[Cluster]) {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let kubeconfig = directory.path().join("kubeconfig");
+    clusters[0].apply(include_str!("../../../config/rbac/rbac.yaml"));
+    clusters[0].write_account_kubeconfig(&kubeconfig, &[]);
+    let signpost = Signpost::start(&Setup::new(vec![MemberSource::Kubeconfig(kubeconfig), direct(&clusters[1])]));
+    // Autoscalers only count once a status has changed.
+    for cluster in [0, 1, 1] {
+        clusters[cluster].report_cpu("load", "cart", 20);
+    }
+    assert!(moves_clients(&signpost, "cart").is_err());
+    clusters[0].report_cpu("load", "cart", 100);
+    wait_for("moved answers", DEADLINE, || moves_clients(&signpost, "cart"));
+    signpost.stop();
+    for cluster in &clusters[..2] {
+        cluster.kubectl(&["delete", "hpa", "cart", "-n", "load"]);
+    }
+}
 
 #[test]
 fn loads_are_read_from_objects() {
@@ -23,8 +55,27 @@ fn loads_are_read_from_objects() {
         // Another test may have left them behind.
         let _ = cluster.try_kubectl(&["delete", "--ignore-not-found", "-f", crd]);
     }
-    publish(cluster, "load", "cart", INGRESS[0]);
-    publish(&clusters[1], "load", "cart", INGRESS[1]);
+    for service in ["cart", "basket"] {
+        publish(cluster, "load", service, INGRESS[0]);
+        publish(&clusters[1], "load", service, INGRESS[1]);
+    }
+    test_autoscalers(&clusters);
+
+    let load = |part: &str| {
+        format!(
+            "apiVersion: signpost.dev/v1alpha1\nkind: ServiceLoad\nmetadata: {{name: cart, namespace: load}}\n\
+             spec: {{load: {part}, validForSeconds: 600}}\n"
+        )
+    };
+    let all = "apiVersion: signpost.dev/v1alpha1\nkind: ClusterLoad\nmetadata: {name: cluster}\n\
+               spec: {load: 1, validForSeconds: 600}\n";
+    // The second cluster has room.
+    for (crd, kind) in crds.into_iter().zip(["serviceloads", "clusterloads"]) {
+        clusters[1].apply(crd);
+        clusters[1].wait_for_watch_cache(&format!("signpost.dev/v1alpha1/{kind}"));
+    }
+    clusters[1].apply(&load("0.1"));
+    clusters[1].apply(&all.replace("load: 1", "load: 0.1"));
     let setup = Setup::new(vec![direct(cluster), direct(&clusters[1])]);
     let signpost = Signpost::start(&setup);
     let metric = |line: &str| {
@@ -37,25 +88,18 @@ fn loads_are_read_from_objects() {
     for crd in crds {
         cluster.apply(crd);
     }
-    let load = |part: &str| {
-        format!(
-            "apiVersion: signpost.dev/v1alpha1\nkind: ServiceLoad\nmetadata: {{name: cart, namespace: load}}\n\
-             spec: {{load: {part}, validForSeconds: 600}}\n"
-        )
-    };
     wait_for("the installed kind", DEADLINE, || cluster.try_kubectl(&["get", "serviceloads", "-A"]).map(drop));
     cluster.apply(&load("0.95"));
     wait_for("the discovery of the kind", NEW_KIND_DEADLINE, || missing(0));
-    wait_for("a shedding backend", DEADLINE, || metric("signpost_backends_shedding 1"));
+    wait_for("moved answers", DEADLINE, || moves_clients(&signpost, "cart"));
     let shown = cluster.kubectl(&["get", "svcload", "-n", "load"]);
     let lines: Vec<Vec<&str>> = shown.lines().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(lines[0], ["NAME", "LOAD", "VALID", "MEASURED", "AGE"], "{shown}");
     assert_eq!(lines[1][..3], ["cart", "0.95", "600"], "{shown}");
 
     // This object arrives by a watch.
-    let all = "apiVersion: signpost.dev/v1alpha1\nkind: ClusterLoad\nmetadata: {name: cluster}\nspec: {load: 0.9}\n";
     cluster.apply(all);
-    wait_for("the other backend of the cluster", NEW_KIND_DEADLINE, || metric("signpost_backends_shedding 2"));
+    wait_for("moved answers for the other Service", NEW_KIND_DEADLINE, || moves_clients(&signpost, "basket"));
     for (bad, field) in [(load("7"), "spec.load"), (load("0.5").replace("600", "1"), "validForSeconds")] {
         let refused = cluster.try_apply(&bad).expect_err("the schema forbids it");
         assert!(refused.contains(field), "{refused}");
@@ -65,45 +109,24 @@ fn loads_are_read_from_objects() {
     test_publish_load_script(cluster);
     // An idle API server sometimes ends a watch without a bookmark. This warning does not matter here.
     let log = signpost.log_without_failovers();
-    let warning = log.lines().find(|line| line.contains("WARN") && !line.contains("silent"));
+    let warning =
+        log.lines().find(|line| line.contains("WARN") && !line.contains("silent") && !line.contains("overloaded"));
     assert_eq!(warning, None, "{log}");
     signpost.stop();
     // The published loads must not influence later tests.
     for crd in kinds {
         cluster.kubectl(&["delete", "-f", crd]);
+        clusters[1].kubectl(&["delete", "-f", crd]);
     }
 }
 
-/// Tests `config/publish-load.sh` with a HorizontalPodAutoscaler and with Prometheus.
+/// Tests `config/publish-load.sh` with Prometheus.
 fn test_publish_load_script(cluster: &Cluster) {
-    cluster.apply(
-        "apiVersion: autoscaling/v2\nkind: HorizontalPodAutoscaler\nmetadata: {name: cart, namespace: load}\nspec:\n\
-         \x20 scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: cart}\n\
-         \x20 maxReplicas: 10\n\
-         \x20 metrics: [{type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: 80}}}]\n",
-    );
     let publish = |rest: &[&str]| {
         let arguments = [&[cluster.name.as_str(), "load", "cart"], rest].concat();
         cluster.run_script("config/publish-load.sh", &arguments)
     };
     let load = || cluster.kubectl(&["get", "serviceload", "cart", "-n", "load", "-o", "jsonpath={.spec.load}"]);
-    let refused = publish(&["hpa"]).expect_err("nothing has been measured yet");
-    assert!(refused.contains("hpa load/cart has no utilization yet; nothing is published"), "{refused}");
-    let set_utilization = |utilization: u32| {
-        let current = format!("{{\"averageUtilization\":{utilization},\"averageValue\":\"1\"}}");
-        let status = format!(
-            "{{\"status\":{{\"currentReplicas\":6,\"desiredReplicas\":6,\"conditions\":[],\"currentMetrics\":\
-             [{{\"type\":\"Resource\",\"resource\":{{\"name\":\"cpu\",\"current\":{current}}}}}]}}}}"
-        );
-        let patch = ["patch", "hpa", "cart", "-n", "load", "--subresource=status", "--type=merge", "-p", &status];
-        cluster.kubectl(&patch);
-    };
-    // At 40 % of the target 80 %, 6 of at most 10 pods are 0.3 of the capacity.
-    for (utilization, expected) in [(40, "0.3"), (200, "1")] {
-        set_utilization(utilization);
-        publish(&["hpa"]).expect("a measurement exists");
-        assert_eq!(load(), expected);
-    }
     for (body, expected) in [
         (
             r#"{"status":"success","data":{"resultType":"vector","result":[{"metric":{"a":"b"},"value":[1435.7,"0.425"]}]}}"#,

@@ -12,7 +12,10 @@ use signpost_testkit::{check_equal, wait_for};
 /// Starts three clusters. The Gateway of the second is not programmed, and the third has no ready pod.
 fn start_degraded(files: &HostFiles) -> Signpost {
     let mut clusters = [1, 2, 3].map(shop);
-    clusters[0][1]["metadata"]["annotations"] = json!({"signpost.dev/load": "0.25"});
+    clusters[0].push(json!({
+        "apiVersion": "signpost.dev/v1alpha1", "kind": "ServiceLoad",
+        "metadata": {"namespace": "shop", "name": "web"}, "spec": {"load": 0.25, "validForSeconds": 3600}
+    }));
     clusters[1][0]["status"]["conditions"] = json!([{"type": "Programmed", "status": "False", "reason": "Pending"}]);
     clusters[2].splice(1..3, application("shop", false));
     let mut private = gateway(1);
@@ -41,7 +44,7 @@ fn explanations_name_the_objects_and_why_they_are_not_ready() {
                 &format!("omitted: {NOT_PROGRAMMED}; degraded\n"),
                 &format!("omitted: {NO_ENDPOINT}; failing\n"),
                 "objects    cluster-1: HTTPRoute shop/web, Gateway infra/public, Service shop/web\n",
-                "load       cluster-1: 25 %, from annotation of shop/web\n",
+                "load       cluster-1: 0.35 for shop/web, published as 0.25 by a ServiceLoad, expires in ",
             ],
         );
         assert_contains(
@@ -86,7 +89,7 @@ fn lists_have_host_names_but_not_their_backend_services() {
     assert_eq!(listed(&signpost, ""), hosts);
     assert_eq!(listed(&signpost, "search=web"), ["web notExported"]);
     let clusters = &get_json(&signpost, "/services?search=shop.ex")["services"][0]["clusters"];
-    assert_eq!((&clusters[0]["load"], &clusters[2]["reason"]), (&json!(0.25), &json!(NO_ENDPOINT)));
+    assert_eq!((&clusters[0]["load"], &clusters[2]["reason"]), (&json!(0.35), &json!(NO_ENDPOINT)));
     assert!(!run(&signpost, &["status"]).contains("problem"));
 
     reconfigure(&signpost, |text| format!("zones:\n{}", &text[text.find("- {name: example.com").expect("the zone")..]));

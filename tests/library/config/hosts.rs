@@ -51,3 +51,16 @@ fn the_settings_of_clusters_depend_on_the_schema_but_not_on_claims() {
     }
     assert_eq!((hosts.clusters, hosts.cluster_secrets), (claims.clusters, claims.cluster_secrets));
 }
+
+#[test]
+fn autoscalers_are_only_read_if_a_zone_uses_them() {
+    let directory = ConfigDirectory::new();
+    for (config, expected) in [
+        (load(&directory, ""), true),
+        (load(&directory, "autoscalers: false"), false),
+        (load(&directory, "").for_publishing(), false),
+    ] {
+        assert!(config.clusters.iter().all(|cluster| cluster.autoscalers == expected));
+        assert_eq!(config.cluster_secrets.unwrap().autoscalers, expected);
+    }
+}

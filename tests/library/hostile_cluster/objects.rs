@@ -93,7 +93,7 @@ pub(super) fn hostile_object(kind: ObjectKind, namespace: &str, name: &str, addr
                     "labels": {"kubernetes.io/service-name": "web"},
                     "annotations": {
                         "signpost.dev/export": "true", "signpost.dev/weight": "65535", "signpost.dev/ttl": "1",
-                        "signpost.dev/load": "NaN", "signpost.dev/address": address, "signpost.dev/zone": "example.com",
+                        "signpost.dev/autoscaler": "../web", "signpost.dev/address": address, "signpost.dev/zone": "example.com",
                         "signpost.dev/hostname": hostile_hosts(name).join(","),
                     },
                 },
@@ -144,6 +144,16 @@ pub(super) fn hostile_object(kind: ObjectKind, namespace: &str, name: &str, addr
         ObjectKind::ServiceLoad | ObjectKind::ClusterLoad => json!({
             "metadata": {"name": if variant == 1 { "cluster" } else { name }, "namespace": namespace},
             "spec": {"load": if variant == 2 { json!("NaN") } else { json!(1) }, "validForSeconds": variant},
+        }),
+        ObjectKind::Autoscaler => json!({
+            "metadata": {"name": name, "namespace": namespace},
+            "spec": {"scaleTargetRef": {"name": "web"}, "maxReplicas": variant},
+            "status": {
+                "currentReplicas": u32::MAX,
+                "currentMetrics": [{"type": "Resource", "resource": {"name": "cpu", "current": {
+                    "averageUtilization": variant, "averageValue": if variant == 2 { "NaN" } else { "9E" },
+                }}}],
+            },
         }),
         ObjectKind::Lease => json!({
             "metadata": {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::json;
+use signpost::diagnose::{Finding, FindingLevel, diagnose_cluster};
 use signpost::source::status::ErrorReason;
 use signpost_core::model::Category;
 use signpost_core::settings;
@@ -62,6 +63,36 @@ async fn the_permission_to_read_loads_is_optional() {
         .await;
     assert!(source.status.is_missing(ObjectKind::ClusterLoad));
     assert_eq!(source.status.errors(ErrorReason::Forbidden), 0);
+    source.stop().await;
+}
+
+#[tokio::test]
+async fn forbidden_autoscalers_are_reported_and_read_once_they_are_permitted() {
+    const KIND: ObjectKind = ObjectKind::Autoscaler;
+    let api = start_api().await;
+    api.set_installed(KIND, true);
+    api.set_forbidden(KIND, true);
+    api.put(KIND, json!({"metadata": {"name": "web", "namespace": "ns"}, "spec": {"scaleTargetRef": {"name": "web"}}}));
+    let file = kubeconfig(&api.kubeconfig("good"));
+    let config = settings::ClusterConfig { autoscalers: true, ..cluster("c1", &file) };
+    let mut source = TestSource::start_with(&api, timing(), Arc::default(), |cluster| cluster.autoscalers = true).await;
+    source.wait_until("the cluster is synced without the kind", |s| s.is_synced() && s.status.is_forbidden(KIND)).await;
+    assert_eq!(source.status.errors(ErrorReason::Forbidden), 0);
+    assert_eq!(
+        Vec::from_iter(source.status.missing_kinds(&config).iter().map(ToString::to_string)),
+        ["HorizontalPodAutoscalers have no effect, because they cannot be read: grant the permissions in config/rbac"]
+    );
+    let findings = diagnose_cluster(&config, &[], Finding::passed).await;
+    let finding = findings.iter().find(|finding| finding.text.contains("horizontalpodautoscalers")).unwrap();
+    assert!(finding.level == FindingLevel::Warned && finding.text.ends_with("apply config/rbac"), "{finding:?}");
+
+    api.set_forbidden(KIND, false);
+    source
+        .wait_until("the autoscaler is published", |s| {
+            s.objects.get(&KIND).is_some_and(|objects| objects.len() == 1) && !s.status.is_missing(KIND)
+        })
+        .await;
+    assert_eq!(source.status.missing_kinds(&config), []);
     source.stop().await;
 }
 

@@ -62,6 +62,7 @@ impl ApiServer {
             "ServiceImport" => "/registry/multicluster.x-k8s.io/serviceimports",
             "ServiceLoad" => "/registry/signpost.dev/serviceloads",
             "ClusterLoad" => "/registry/signpost.dev/clusterloads",
+            "HorizontalPodAutoscaler" => "/registry/horizontalpodautoscalers",
             "Gateway" => "/registry/gateway.networking.k8s.io/gateways",
             "ListenerSet" => "/registry/gateway.networking.k8s.io/listenersets",
             "HTTPRoute" => "/registry/gateway.networking.k8s.io/httproutes",

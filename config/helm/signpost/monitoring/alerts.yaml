@@ -55,6 +55,23 @@ groups:
         annotations:
           summary: "{{ $value }} more names have only one working cluster left, and no alert of their own."
           runbook: docs/operations.md#signpostmanynamesonlastcluster
+      - alert: SignpostOverloadedWithoutRoom
+        expr: max by (cluster, name) (signpost_overload_offered_ratio >= 0.1 and signpost_overload_taken_ratio == 0)
+        for: 10m
+        keep_firing_for: 2m
+        # A load above the target can be harmless, and autoscalers count without any setup.
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }} is overloaded for {{ $labels.name }}, and no other cluster takes its clients."
+          runbook: docs/operations.md#signpostoverloadedwithoutroom
+      - alert: SignpostPassingClientsOn
+        expr: max by (cluster, name) (signpost_overload_taken_ratio > 0 and signpost_overload_offered_ratio >= 0.1)
+        for: 30m
+        keep_firing_for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }} is overloaded for {{ $labels.name }}, and passes {{ $value | humanizePercentage }} of its answers on."
+          runbook: docs/operations.md#signpostpassingclientson
       - alert: SignpostServerFailures
         expr: >-
           sum by (instance) (rate(signpost_queries_total{rcode="SERVFAIL"}[1m]))

@@ -7,18 +7,19 @@ use super::service::{ServiceLookup, look_up_service};
 use crate::dns::names::Name;
 use crate::dns::wire::{Question, rtype};
 use crate::ladder::Standing;
-use crate::load::Shedding;
 use crate::location::DistanceRank;
-use crate::model::{ClusterId, FederatedKey};
+use crate::model::{ClusterId, FederatedKey, View};
 use crate::random::Random;
 use crate::routing::{
-    Band, CandidateRole, CandidateRoles, Omission, Scratch, ServiceView, TieBreaker, VisibleCandidate,
+    Band, CandidateRole, CandidateRoles, ExpectedMove, Omission, Scratch, ServiceView, TieBreaker, VisibleCandidate,
 };
 use crate::table::entry::flag;
-use crate::table::{ClientContext, PinnedTable, ServiceEntry, StaticMatch, Zone, ZoneNode};
+use crate::table::{
+    ClientAddress, ClientContext, MIN_TTL, PinnedTable, Publisher, ServiceEntry, StaticMatch, Zone, ZoneNode,
+};
 
 /// One cluster that has the service (a candidate for answers), with its role in the answers to one client.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct CandidateExplanation {
     pub cluster: ClusterId,
     /// Name of the cluster. The id in `cluster` can belong to another cluster in a newer configuration.
@@ -29,7 +30,6 @@ pub struct CandidateExplanation {
     pub ready: bool,
     /// Configured weight; 0 means that the candidate is drained.
     pub weight: u16,
-    pub shedding: Shedding,
     /// True if most services of the cluster became unready at once. Answers then list the cluster behind all others.
     pub mass_unready: bool,
     /// True if the cluster is in a last group of only `addresses`.
@@ -41,7 +41,7 @@ pub struct CandidateExplanation {
 }
 
 /// Addresses, weight and health of a service in one cluster, as one client sees them.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct CandidateView {
     pub band: Band,
     pub standing: Standing,
@@ -49,8 +49,12 @@ pub struct CandidateView {
     pub group: u16,
     /// True if `weight` is a share of the group's answers.
     pub has_share: bool,
-    /// Weight among the equally preferred candidates, after load has reduced it.
+    /// Weight among the equally preferred candidates, less the shares that load and a gradual drain move away.
     pub weight: u16,
+    /// Share of answers that a gradual drain has moved away, in 255ths.
+    pub drain_share: u8,
+    /// Effect of the cluster's load on the answers for which it is nearest.
+    pub load_move: ExpectedMove,
     /// IPv4 addresses, then IPv6 addresses, each in the order in which the record table stores them.
     pub addresses: Vec<IpAddr>,
     /// Host names that are returned as CNAME records instead of the addresses.
@@ -65,13 +69,19 @@ pub struct CandidateView {
 }
 
 impl CandidateView {
-    fn new(entry: ServiceEntry<'_>, visible: &VisibleCandidate) -> CandidateView {
+    /// Describes the candidate at `index` of `scratch`.
+    fn new(entry: ServiceEntry<'_>, scratch: &Scratch, index: usize) -> CandidateView {
+        let visible = &scratch.candidates[index];
+        let load_move = scratch.expected_move(index);
+        let kept_share = visible.undrained_share() * (1.0 - load_move.share);
         CandidateView {
             band: visible.state.band,
             standing: visible.state.standing,
             group: visible.group,
             has_share: visible.has_share,
-            weight: visible.weight,
+            weight: (f64::from(visible.weight) * kept_share).ceil() as u16,
+            drain_share: visible.drain_share,
+            load_move,
             addresses: entry.ip_addresses(visible.addresses).collect(),
             aliases: aliases(entry, visible),
             down: [visible.state.down.ipv4, visible.state.down.ipv6],
@@ -82,7 +92,7 @@ impl CandidateView {
 }
 
 /// Service as it exists in the client's view.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct ServiceExplanation {
     /// Key of the service. If a wildcard has matched the queried name, this is the wildcard.
     pub key: FederatedKey,
@@ -96,6 +106,8 @@ pub struct ServiceExplanation {
     pub withholds_ipv6: bool,
     /// True if the zone file hides the service: it has addresses at this name, or a delegation or DNAME at or above it.
     pub is_static: bool,
+    /// True if the service has session affinity.
+    pub is_sticky: bool,
     /// Position of the entry of `clients` whose order applies to the client.
     pub clients_entry: Option<usize>,
     /// Scope prefix length for a client subnet (RFC 7871), without the effect of session affinity.
@@ -171,26 +183,70 @@ pub fn explain_service(
             role,
             ready: candidate.is_ready(),
             weight: candidate.weight(),
-            shedding: candidate.shedding().combine(cluster_state.shedding()),
             mass_unready: cluster_state.is_mass_unready(),
             is_maintenance_page: candidate.is_maintenance_page(),
             distance: client_context.proximities()[cluster.index()].distance,
-            view: visible.ok().map(|visible| CandidateView::new(entry, visible)),
+            view: index.ok().map(|index| CandidateView::new(entry, &scratch, index)),
         });
     }
 
+    let nearest = candidates.iter().filter(|candidate| candidate.role.band == Ok(1));
+    let can_move = nearest.filter_map(|candidate| candidate.view.as_ref()).any(|view| view.load_move.share > 0.0);
     let (has_ipv4, has_ipv6) = scratch.summary.families(zone.policy.families);
     Some(ServiceExplanation {
         is_static,
+        is_sticky: entry.settings().is_some_and(|settings| settings.sticky),
         name: key.as_service().map_or_else(|| key.to_string(), |key| format!("{}.{}", key.name, key.namespace)),
         key,
-        ttl: service_view.ttl,
+        ttl: if can_move { service_view.ttl.min(MIN_TTL) } else { service_view.ttl },
         families: [has_ipv4, has_ipv6],
         withholds_ipv6: scratch.summary.withholds_ipv6(zone.policy.families),
         clients_entry: entry.client_rule(client_context.selectors()).map(|(position, _)| position),
         scope: client_context.scope_for(entry),
         candidates,
     })
+}
+
+/// Returns the effect of load on the answers of `cluster` for a name: one for each zone and each order in which the cluster
+/// gets traffic. If the load `is_autoscaled`, zones with `autoscalers: false` do not count.
+pub(crate) fn expected_moves(
+    publisher: &Publisher,
+    key: &FederatedKey,
+    cluster: ClusterId,
+    is_autoscaled: bool,
+) -> Vec<ExpectedMove> {
+    let config = publisher.config();
+    let mut entries = publisher.entries(key);
+    entries.retain(|(zone, _)| !is_autoscaled || config.zones[zone.config_index].autoscalers);
+    let all_selectors = (0..config.client_selectors().len()).map(|bit| 1 << bit);
+
+    let mut moves = Vec::new();
+    let mut scratch = Scratch::new();
+    publisher.reader().with(|table| {
+        for (zone, entry) in entries {
+            let selectors = all_selectors.clone().filter(|selectors| entry.client_rule(*selectors).is_some());
+            for selectors in selectors.chain([0]) {
+                // A Service without a load balancer only has the clients inside its cluster.
+                let found = [View::External, View::Internal(cluster)].into_iter().find_map(|view| {
+                    let address = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+                    let client =
+                        table.client_context(view, || ClientAddress::new(&address, false)).matched_by(selectors);
+                    expected_move(&ServiceView::new(table, entry, zone, client), cluster, &mut scratch)
+                });
+                moves.extend(found);
+            }
+        }
+    });
+    moves
+}
+
+/// Returns the effect of load on the answers of `cluster` in one view; `None` if the cluster gets no traffic in it.
+fn expected_move(view: &ServiceView<'_>, cluster: ClusterId, scratch: &mut Scratch) -> Option<ExpectedMove> {
+    view.gather(scratch, || u8::MAX);
+    let selection = scratch.alias_selection();
+    let mut candidates = scratch.candidates.iter();
+    let index = candidates.position(|candidate| candidate.cluster == cluster && selection.is_best(&candidate.state))?;
+    Some(scratch.expected_move(index))
 }
 
 /// Returns the key and the table entry of the service or host name that matches the query. The flag is true if it is a

@@ -23,7 +23,7 @@ use crate::dns::wire::{
     PlainQuery, QUESTION_POINTER, pointer_to, rtype,
 };
 use crate::random::Random;
-use crate::routing::{CandidateLoads, EqualCandidates, RankedAddress, ServiceView, UniformTargets};
+use crate::routing::{EqualCandidates, RankedAddress, ServiceView, UniformTargets};
 use crate::table::entry::MAX_UNIFORM_CANDIDATES;
 use crate::table::{ClientContext, PinnedTable, ServiceEntry, Zone};
 
@@ -158,8 +158,7 @@ impl FastAnswer<'_> {
         let client_context = client_context();
         let view = ServiceView::of_compact(table, entry, zone, client_context);
         let mut ranked = [RankedAddress::default(); MAX_UNIFORM_CANDIDATES];
-        let mut loads = CandidateLoads::default();
-        let ranking = view.rank_uniform(&mut ranked, &mut loads, random);
+        let ranking = view.rank_uniform(&mut ranked);
         let (length, counts) = match port {
             Some(port) => {
                 let (length, count) =

@@ -16,7 +16,12 @@ use crate::dns::names::NameLabels;
 use crate::dns::wire::{MessageWriter, rtype};
 use crate::model::{HTTPS_PORT, HTTPS_SCHEME, Protocol};
 use crate::random::Random;
-use crate::routing::{AddressSource, RequestedPorts, Scratch, Selection, ServiceView, Targets, TieBreaker};
+use crate::routing::{
+    AddressSource, LeftCluster, MoveScope, RequestedPorts, Scratch, Selection, ServiceView, Targets, TieBreaker,
+    VisibleCandidate,
+};
+use crate::settings::AnswerMode;
+use crate::table::MIN_TTL;
 use crate::table::entry::{BindingEntry, PortEntry, flag};
 
 /// Record type that is generated for services. CNAME is not listed, because it answers queries of every type.
@@ -116,6 +121,8 @@ pub(super) struct ServiceRrset<'a> {
     data: RrsetData<'a>,
     /// Rule that selects the clusters for the answer, or `None` if the query names one cluster or pod.
     selection: Option<Selection>,
+    /// True if load can move the client to another cluster with its next query.
+    can_move: bool,
 }
 
 /// Input for the encoder of a record type.
@@ -130,7 +137,38 @@ enum RrsetData<'a> {
     Alias(u16),
 }
 
-impl ServiceRrset<'_> {
+impl<'a> ServiceRrset<'a> {
+    #[inline]
+    fn new(data: RrsetData<'a>, selection: Option<Selection>) -> ServiceRrset<'a> {
+        ServiceRrset { data, selection, can_move: false }
+    }
+
+    /// [Moves clients](ServiceView::move_clients) between the clusters of this RRset. Returns true if load can move them.
+    #[cold]
+    fn move_clients(
+        &mut self,
+        view: &ServiceView<'_>,
+        scratch: &mut Scratch,
+        tie_breaker: &mut TieBreaker<'_>,
+    ) -> bool {
+        let Some(selection) = self.selection else { return false };
+        match &mut self.data {
+            &mut RrsetData::Addresses { v4, .. } => {
+                let is_ordered = view.limits.mode == AnswerMode::Ordered;
+                let left_cluster = if is_ordered { LeftCluster::Last } else { LeftCluster::Omitted };
+                let scope =
+                    MoveScope { selection, can_answer: &|candidate| candidate.state.has_family(v4), left_cluster };
+                view.move_clients(scratch, &scope, tie_breaker)
+            }
+            RrsetData::Srv(targets) => view.move_targets(targets, scratch, tie_breaker),
+            RrsetData::Bindings(..) => {
+                let scope = MoveScope { selection, can_answer: &|_| true, left_cluster: LeftCluster::Last };
+                view.move_clients(scratch, &scope, tie_breaker)
+            }
+            RrsetData::Alias(_) => false,
+        }
+    }
+
     /// Reports whether the answer fails open: it includes down clusters, because all clusters are drained or down.
     pub fn fails_open(&self) -> bool {
         self.selection.is_some_and(Selection::fails_open)
@@ -147,7 +185,8 @@ impl ServiceRrset<'_> {
 
     /// Returns the TTL in seconds.
     pub fn ttl(&self, view: &ServiceView<'_>) -> u32 {
-        self.selection.map_or(view.ttl, |selection| view.answer_ttl(selection))
+        let ttl = self.selection.map_or(view.ttl, |selection| view.answer_ttl(selection));
+        if self.can_move { ttl.min(MIN_TTL) } else { ttl }
     }
 }
 
@@ -198,28 +237,47 @@ pub(super) fn look_up_service<'a>(
     if !exists {
         return None;
     }
-    Some(match find_node(view, prefix, scratch, tie_breaker) {
+    // The choice of a single cluster for the service's own name must follow the moves. Other answers have moves for their type.
+    let has_one_cluster = prefix.is_empty() && scratch.has_aliases;
+    let mut can_move = scratch.has_moves && has_one_cluster && move_to_alias(view, qtype, scratch, tie_breaker);
+    let mut lookup = match find_node(view, prefix, scratch, tie_breaker) {
         Some(ServiceNode::Records(part)) => {
             if qtype == rtype::SRV {
                 view.list_starting_last(scratch);
-                if scratch.is_signed {
-                    view.round_weights(scratch);
-                }
             }
             match_type(view, part, qtype, scratch)
         }
         Some(ServiceNode::Alias { candidate, selection }) => {
-            ServiceLookup::Rrset(ServiceRrset { data: RrsetData::Alias(candidate), selection })
+            ServiceLookup::Rrset(ServiceRrset::new(RrsetData::Alias(candidate), selection))
         }
         Some(ServiceNode::EmptyNonTerminal) => ServiceLookup::NoData { pending: false },
         None => ServiceLookup::NotFound,
-    })
+    };
+    if scratch.has_moves
+        && let ServiceLookup::Rrset(rrset) = &mut lookup
+    {
+        can_move |= !has_one_cluster && rrset.move_clients(view, scratch, tie_breaker);
+        rrset.can_move = can_move;
+    }
+    Some(lookup)
 }
 
-/// Returns the number below 255 that decides whether a gradual drain moves this answer to the next group.
+/// [Moves clients](ServiceView::move_clients) for a name that stands for one cluster, because some have aliases.
+#[cold]
+fn move_to_alias(view: &ServiceView<'_>, qtype: u16, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> bool {
+    let can_answer = |candidate: &VisibleCandidate| match qtype {
+        rtype::A | rtype::AAAA => candidate.aliases.is_some() || candidate.state.has_family(qtype == rtype::A),
+        _ => true,
+    };
+    let scope =
+        MoveScope { selection: scratch.alias_selection(), can_answer: &can_answer, left_cluster: LeftCluster::Last };
+    view.move_clients(scratch, &scope, tie_breaker)
+}
+
+/// Returns the number below 255 that decides whether a gradual drain moves this answer away.
 #[inline]
 fn draw_drain_ticket(view: &ServiceView<'_>, tie_breaker: &mut TieBreaker<'_>) -> u8 {
-    // With session affinity, a client keeps its group while the drain advances.
+    // With session affinity, a client moves only once while the drain advances.
     match view.affinity(tie_breaker.client) {
         Some(affinity) => (affinity % 255) as u8,
         None => tie_breaker.random.below(255) as u8,
@@ -270,10 +328,9 @@ fn find_rrset<'a>(
         ServiceRecordType::A | ServiceRecordType::Aaaa => {
             let ServicePart::Backends(source) = part else { return None };
             let v4 = record_type == ServiceRecordType::A;
-            view.has_addresses(v4, source, scratch).then(|| ServiceRrset {
-                data: RrsetData::Addresses { v4, source },
-                selection: source.is_service().then(|| scratch.summary.selection(v4)),
-            })
+            let selection = source.is_service().then(|| scratch.summary.selection(v4));
+            view.has_addresses(v4, source, scratch)
+                .then(|| ServiceRrset::new(RrsetData::Addresses { v4, source }, selection))
         }
         ServiceRecordType::Srv => {
             let ports = match part {
@@ -283,7 +340,8 @@ fn find_rrset<'a>(
                 ServicePart::Binding(_) => return None,
             };
             let targets = view.find_targets(ports, scratch)?;
-            Some(ServiceRrset { selection: Some(targets.selection), data: RrsetData::Srv(targets) })
+            let selection = targets.selection;
+            Some(ServiceRrset::new(RrsetData::Srv(targets), Some(selection)))
         }
         ServiceRecordType::Https | ServiceRecordType::Svcb => {
             let requested = match (part, record_type == ServiceRecordType::Https) {
@@ -293,7 +351,7 @@ fn find_rrset<'a>(
                 (ServicePart::Backends(_) | ServicePart::Port(_) | ServicePart::Binding(_), _) => return None,
             };
             let (binding, selection) = view.common_binding(|binding| requested.matches(binding), scratch)?;
-            Some(ServiceRrset { selection: Some(selection), data: RrsetData::Bindings(binding, selection) })
+            Some(ServiceRrset::new(RrsetData::Bindings(binding, selection), Some(selection)))
         }
     }
 }

@@ -295,7 +295,8 @@ impl TrackedClusters {
     }
 }
 
-/// Reports whether snapshots contain the objects of a kind. Load reports, health votes and ACME challenges expire too soon for that.
+/// Reports whether snapshots follow the objects of a kind. Loads, health votes and ACME challenges expire too soon for that.
+/// Snapshots do contain autoscalers, but a changed one causes no new snapshot.
 pub(super) fn is_in_snapshots(kind: ObjectKind) -> bool {
     !kind.is_load() && !kind.is_vote() && kind != ObjectKind::AcmeUpdates
 }

@@ -11,6 +11,7 @@ use crate::dns::zonefile::ZoneData;
 use crate::health::{ProbeUpdate, ProberCommand, SavedHealth, SavedWait};
 use crate::history::TrafficEvent;
 use crate::index::{Object, Update};
+use crate::load::SavedLoads;
 use crate::model::health::Ballot;
 use crate::model::{ClusterId, Moment, ServiceKey};
 use crate::settings::Config;
@@ -25,6 +26,8 @@ pub enum Event {
     Contact(ClusterId, Option<Moment>),
     /// Number of Services that the cluster's peer still reports as ready, because most of them became unready at once.
     HeldReadiness(ClusterId, usize),
+    /// Time since the cluster's peer last saw the status of an autoscaler change.
+    AutoscalerStatusAge(ClusterId, Duration),
     /// Objects of a cluster that an earlier process has saved. Their services are written to the record table at once.
     Restored(ClusterId, RestoredCluster),
     /// Results of the prober. Pass all available ones together, because they can change very many services.
@@ -64,7 +67,7 @@ pub enum Action {
     ReportSynced,
     /// Count in the metrics that an update of this cluster exceeded a size limit, such as the number of objects.
     CountExceededLimit(ClusterId),
-    /// Add a failover or recovery to the history. It is already logged.
+    /// Add a failover, an overload or a recovery to the history. It is already logged.
     Record(TrafficEvent),
     /// Update the DNSEndpoint objects of these services. Only `signpost publish` gets this action.
     Publish(ChangedServices),
@@ -96,4 +99,5 @@ pub struct RestoredCluster {
     pub overdue: Vec<ServiceKey>,
     pub health: Vec<SavedHealth>,
     pub waits: Vec<SavedWait>,
+    pub loads: SavedLoads,
 }

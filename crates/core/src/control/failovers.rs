@@ -347,7 +347,7 @@ fn object_of(name: &FederatedKey, backend: Option<&ClusterBackend>, change: &Ser
     let concerns_only_name = change.key.as_ref() == Some(name);
     let gateway = if concerns_only_name { None } else { origin.and_then(|origin| origin.gateways.first()) };
     let (kind, namespace, name) = match (name, gateway) {
-        (FederatedKey::Service(key), _) => ("Service", &key.namespace, key.name.as_str()),
+        (FederatedKey::Service(key), _) => return Some(EventObject::of_service(key)),
         (FederatedKey::Host(_), Some(key)) => (key.kind.name(), &key.namespace, &*key.name),
         (FederatedKey::Host(_), None) => {
             let route = origin?.routes.first()?;

@@ -5,7 +5,6 @@ use strum::VariantArray;
 use super::Control;
 use crate::directives::TrackedDirective;
 use crate::ladder::{NameStandings, NameState};
-use crate::load::SheddingCounts;
 use crate::metrics::Scrape;
 use crate::model::{Category, Moment};
 use crate::table::Trouble;
@@ -25,11 +24,6 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
         let help = "Names and addresses of services omitted from answers, by reason.";
         scrape.gauge("signpost_names_omitted", help, &[("reason", category.label())], control.notes().count(category));
     }
-    let SheddingCounts { shedding, overloaded } = control.loads().counts();
-    let help = "Pairs of service and cluster whose load is so high that some clients are sent to other clusters.";
-    scrape.gauge("signpost_backends_shedding", help, &[], shedding);
-    let help = "Overloaded services, counted once per cluster. Answers list such a cluster last.";
-    scrape.gauge("signpost_backends_overloaded", help, &[], overloaded);
     let help = "Load balancer hostnames whose last lookup failed for IPv4, IPv6 or both.";
     scrape.gauge("signpost_hostnames_unresolved", help, &[], control.hostnames().unresolved_count());
     for (family, count) in ["ipv4", "ipv6"].into_iter().zip(control.hostnames().failed_lookups()) {
@@ -59,6 +53,7 @@ pub fn write_metrics(control: &Control, now: Moment, scrape: &mut Scrape) {
         write_troubled_names(control, scrape);
         write_replaceable_names(control, scrape);
     }
+    write_overloads(control, scrape);
     write_cluster_metrics(control, scrape);
     control.latency.write_metrics(scrape);
     if let Some(health) = control.health() {
@@ -87,6 +82,21 @@ fn write_troubled_names(control: &Control, scrape: &mut Scrape) {
         let help = "Names that have no series of their own, because too many are in their state.";
         scrape.gauge("signpost_name_series_omitted", help, &[("state", state)], omitted);
     }
+}
+
+/// Adds series for the worst overloads. The name `*` stands for a whole cluster.
+fn write_overloads(control: &Control, scrape: &mut Scrape) {
+    let worst = control.worst_overloads(Trouble::MAX_ALERTS);
+    for overload in &worst {
+        let name = overload.service.as_ref().map_or("*".to_owned(), ToString::to_string);
+        let labels = &[("cluster", overload.cluster.as_str()), ("name", &name)];
+        let help = "Share of its answers for a Service that an overloaded cluster offers to other clusters.";
+        scrape.gauge("signpost_overload_offered_ratio", help, labels, overload.passes);
+        let help = "Share of an overloaded cluster's answers for a Service that other clusters take.";
+        scrape.gauge("signpost_overload_taken_ratio", help, labels, overload.moved);
+    }
+    let help = "Overloads that have no series of their own, because there are too many.";
+    scrape.gauge("signpost_overload_series_omitted", help, &[], control.overloads().len() - worst.len());
 }
 
 fn write_replaceable_names(control: &Control, scrape: &mut Scrape) {

@@ -7,17 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::BalancerNameTracker;
-use super::load_reports::LoadReports;
 use super::name_waits::NameWaits;
 use super::own_targets::{TargetUsers, replace_own_targets};
-use crate::directives::{DirectiveEffect, DirectiveTracker};
+use crate::directives::{DirectiveEffect, DirectiveSubject, DirectiveTracker};
 use crate::health::{BalancerNameLookup, HealthMonitor, WaitTracker};
 use crate::index::{Index, ObjectKind};
 use crate::ladder::{Facts, Probes};
-use crate::load::{LoadSource, LoadSubject, LoadTracker, Shedding, SheddingRules};
-use crate::model::{
-    ClusterBackend, ClusterId, FederatedKey, FederatedService, Health, Moment, NameProfile, Note, ServiceKey,
-};
+use crate::load::{LoadMoves, LoadShares, LoadTracker};
+use crate::model::{ClusterBackend, ClusterId, FederatedKey, FederatedService, Health, Moment, NameProfile, Note};
 use crate::settings::Config;
 use crate::table::{Publisher, RuntimeOverrides, backends_in_view};
 
@@ -33,10 +30,6 @@ pub(super) struct Overrides {
     pub assumed_health: BTreeMap<IpAddr, Health>,
     pub waits: WaitTracker,
     pub loads: LoadTracker,
-    pub load_reports: LoadReports,
-    /// Services that now shed a different share of traffic because their load annotation changed. The answers for host
-    /// names that route to these Services must be rebuilt.
-    pub changed_annotations: Vec<(ClusterId, ServiceKey)>,
     /// [Hash](Overrides::hash_own_state) for the member of each candidate set that was compiled last.
     own_states: BTreeMap<FederatedKey, u64>,
     /// Sets whose hash has changed, so that their other members may have outdated probes, notes or waits.
@@ -45,18 +38,15 @@ pub(super) struct Overrides {
 
 impl Overrides {
     pub fn new(config: &Arc<Config>, instance: &Arc<str>, seed: u64) -> Overrides {
-        let rules = shedding_rules(config);
         Overrides {
             waits: WaitTracker::new(config.clone()),
             hostnames: BalancerNameTracker::new(config, seed),
             target_users: TargetUsers::default(),
-            directives: DirectiveTracker::new(rules.ttl),
+            directives: DirectiveTracker::new(longest_ttl(config)),
             health: config.health.as_ref().map(|health| HealthMonitor::new(config.clone(), health, instance.clone())),
             #[cfg(any(test, feature = "test-support"))]
             assumed_health: Default::default(),
-            loads: LoadTracker::new(rules),
-            load_reports: LoadReports::default(),
-            changed_annotations: Vec::new(),
+            loads: LoadTracker::new(config),
             own_states: BTreeMap::new(),
             outdated_sets: BTreeSet::new(),
         }
@@ -64,13 +54,10 @@ impl Overrides {
 
     /// Changes from the configuration `old` to `config`. All services have to be published again afterwards.
     pub fn reconfigure(&mut self, old: &Config, config: &Arc<Config>, instance: &Arc<str>, now: Moment) {
-        let rules = shedding_rules(config);
-        let old_loads = std::mem::replace(&mut self.loads, LoadTracker::new(rules));
-        self.loads = old_loads.renumbered(rules, |id| renumber(id, old, config));
-        self.load_reports = std::mem::take(&mut self.load_reports).renumbered(|id| renumber(id, old, config));
+        self.loads.reconfigure(old, config);
         // No later list would remove the directives of a cluster whose source reads none any more.
         self.directives = std::mem::take(&mut self.directives).renumbered(
-            rules.ttl,
+            longest_ttl(config),
             |id| renumber(id, old, config).filter(|id| config.cluster(*id).kinds().contains(&ObjectKind::Directive)),
             now,
         );
@@ -137,12 +124,13 @@ impl Overrides {
             );
         }
         let waits = self.update_waits(publisher, index, key, backends, now);
-        let has_load = self.record_loads(publisher.config(), key, backends, now);
-        // Most services shed nothing, and need no lookups for it. A host name also sheds for its backend Services.
-        let may_shed = has_load || overridden.is_some() || key.as_host().is_some();
-        let profile = service.and_then(|service| self.profile(service, &waits));
+        if let Some(service) = key.as_service() {
+            self.loads.note_annotations(service, backends, now);
+        }
+        let moves = self.loads.moves_of(key, backends, index, now);
+        let profile = service.and_then(|service| self.profile(service, &waits, &moves));
         let overrides = RuntimeOverrides {
-            shedding: &|cluster| if may_shed { self.shedding_in(cluster, key, backends) } else { Shedding::default() },
+            moves: &moves,
             probes: &|backend, address| self.probes_of(key, backend, address),
             is_waiting: &|cluster| waits.waiting.contains(&cluster),
             profile: profile.as_ref(),
@@ -169,43 +157,17 @@ impl Overrides {
         notes
     }
 
-    /// Returns the share of the answers for `key` that are steered away from `cluster`, if it has one of the
-    /// `backends`.
-    fn shedding_in(&self, cluster: ClusterId, key: &FederatedKey, backends: &[ClusterBackend]) -> Shedding {
-        match backends.iter().find(|backend| backend.cluster == cluster) {
-            Some(backend) => backend_shedding(&self.loads, &self.directives, key, backend),
-            None => Shedding::default(),
-        }
-    }
-
-    /// Records the loads in the annotations of a service. Returns false if the service has no load from any source.
-    fn record_loads(&mut self, config: &Config, key: &FederatedKey, backends: &[ClusterBackend], now: Moment) -> bool {
-        if self.loads.has_no_load(key) && backends.iter().all(|backend| backend.overrides.load.is_none()) {
-            return false;
-        }
-        for (cluster, _) in config.clusters_with_ids() {
-            let backend = backends.iter().find(|backend| backend.cluster == cluster);
-            let load = backend.and_then(|backend| backend.overrides.load);
-            let subject = LoadSubject::Service(cluster, key.clone());
-            let is_shedding_changed = self.loads.record(&subject, load, LoadSource::Annotation, now);
-            if is_shedding_changed && let Some(service) = key.as_service() {
-                self.changed_annotations.push((cluster, service.clone()));
-            }
-        }
-        true
-    }
-
     /// Returns the profile of a host name with its own directives, load, waits, verdicts and notes.
-    fn profile(&self, service: &FederatedService, waits: &NameWaits) -> Option<NameProfile> {
+    fn profile(&self, service: &FederatedService, waits: &NameWaits, moves: &LoadMoves) -> Option<NameProfile> {
         let key = &service.key;
         let mut profile = service.profile.clone()?;
         profile.add(service.backends.len());
         for backend in &service.backends {
             let DirectiveEffect { drained, shifted_share, forced_up, short_ttl } =
                 self.directives.name_effect(key, backend);
-            let shedding = backend_shedding(&self.loads, &self.directives, key, backend).to_bits();
+            let LoadShares { passes, takes, is_autoscaled } = moves.of(backend.cluster);
             let is_waiting = waits.waiting.contains(&backend.cluster);
-            profile.add((drained, shifted_share, forced_up, short_ttl, shedding, is_waiting));
+            profile.add((drained, shifted_share, forced_up, short_ttl, is_waiting, passes, takes, is_autoscaled));
         }
         self.add_own_probes(key, &mut profile);
         profile.add(self.unproven_requests(key, &service.backends));
@@ -273,7 +235,7 @@ impl Overrides {
     }
 
     /// Returns a hash of the state that follows from the gateways, but that each member of a set stores for itself: the targets
-    /// of its own probes and whether they must refute a condition, its notes, its loads, and its failures with `returnAfter`. It is equal for all members.
+    /// of its own probes and whether they must refute a condition, its notes, and its failures with `returnAfter`. It is equal for all members.
     fn hash_own_state(
         &self,
         name: &FederatedKey,
@@ -289,7 +251,6 @@ impl Overrides {
             has_own_probes = true;
         }
         for backend in backends {
-            backend.overrides.load.hash(&mut hasher);
             (has_own_probes && Facts::of(backend).has_false_condition).hash(&mut hasher);
             for note in notes.iter().filter(|note| note.cluster == Some(backend.cluster)) {
                 (note.category() as u8, &backend.ingress, &backend.hostnames).hash(&mut hasher);
@@ -337,13 +298,16 @@ impl Overrides {
         }
     }
 
-    /// Writes the load and the drain of a whole cluster to the table.
+    /// Writes the drain of a whole cluster to the table.
     pub fn publish_cluster(&self, publisher: &mut Publisher, cluster: ClusterId) {
-        let subject = LoadSubject::Cluster(cluster);
-        let effect = self.directives.effect(&subject);
+        let effect = self.directives.effect(&DirectiveSubject::Cluster(cluster));
         publisher.set_drained(cluster, effect.drained, effect.short_ttl);
         publisher.set_cluster_drain_share(cluster, effect.shifted_share);
-        publisher.set_cluster_shedding(cluster, self.loads.shedding(&subject).combine(effect.shedding()));
+    }
+
+    /// Writes the shares that follow from ClusterLoads to the table.
+    pub fn publish_cluster_loads(&self, publisher: &mut Publisher, now: Moment) {
+        publisher.set_cluster_moves(&self.loads.moves_of_clusters(now));
     }
 }
 
@@ -358,35 +322,8 @@ fn has_hostnames(service: &FederatedService) -> bool {
     service.backends.iter().any(|backend| !backend.hostnames.is_empty())
 }
 
-/// Returns the share of one service's answers that are steered away from `cluster` because of load or a gradual drain.
-pub(super) fn service_shedding(
-    loads: &LoadTracker,
-    directives: &DirectiveTracker,
-    cluster: ClusterId,
-    service: &FederatedKey,
-) -> Shedding {
-    loads.service_shedding(cluster, service).combine(directives.service_effect(cluster, service).shedding())
-}
-
-/// Returns the share of answers for `key` that are steered away from `backend`'s cluster because of load or a gradual
-/// drain. For a host name, the share is at least that of the most loaded Service to which it routes.
-pub fn backend_shedding(
-    loads: &LoadTracker,
-    directives: &DirectiveTracker,
-    key: &FederatedKey,
-    backend: &ClusterBackend,
-) -> Shedding {
-    let of_directives = directives.backend_effect(key, backend).shedding();
-    let mut shedding = loads.service_shedding(backend.cluster, key).combine(of_directives);
-    for service in backend.routed_services() {
-        shedding = shedding.combine(loads.service_shedding(backend.cluster, &service.clone().into()));
-    }
-    shedding
-}
-
-/// Returns the timing of load shedding, derived from the longest TTL of all zones with services. Clients cache answers for
-/// that long, so a change of answers needs this time to affect the load.
-fn shedding_rules(config: &Config) -> SheddingRules {
+/// Returns the longest time for which clients cache the answers for a service.
+fn longest_ttl(config: &Config) -> Duration {
     let ttl = config.zones.iter().filter(|zone| zone.schema.has_services()).map(|zone| zone.ttl).max();
-    SheddingRules::new(Duration::from_secs(ttl.unwrap_or(1).into()))
+    Duration::from_secs(ttl.unwrap_or(1).into())
 }

@@ -2,8 +2,10 @@
 
 mod actions;
 mod failovers;
+mod forecast;
 mod ladder;
 mod latency;
+mod loads;
 mod metrics;
 mod sets;
 mod traffic;

@@ -1,11 +1,10 @@
 //! Writes to the record table: rebuilds of the queued services, and changes that need no rebuild.
 
 use super::compilation::{Compilation, SERVICES_PER_TURN};
-use super::overrides::{Overrides, service_shedding};
+use super::overrides::Overrides;
 use crate::index::{Index, IndexChanges};
-use crate::load::LoadSubject;
 use crate::model::{Category, ClusterId, FederatedKey, Moment};
-use crate::pacing::{dedup_paced, paced, sort_paced, sorted_unique_paced, yield_if_due};
+use crate::pacing::{paced, sorted_unique_paced, yield_if_due};
 use crate::table::{MAX_SURVIVING_SERVICES, Publisher};
 
 /// Writer that brings services from the index, through the overrides, into the record table. It borrows these parts of
@@ -68,11 +67,6 @@ impl TableUpdater<'_> {
             }
             yield_if_due();
         });
-        // Compiling a Service records its load annotation. Its host names may have been compiled before, so they follow
-        // again.
-        for (cluster, service) in self.overrides.changed_annotations.drain(..) {
-            self.compilation.batch.extend(self.index.hosts_of_service(cluster, &service).map(FederatedKey::Host));
-        }
     }
 
     /// Writes the readiness changes in `changes` directly to the record table. Returns the changes that need a rebuild of
@@ -93,34 +87,6 @@ impl TableUpdater<'_> {
             self.publisher.set_ready(&key.into(), cluster, ready);
         }
         changes
-    }
-
-    /// Updates the record table after the load of `subjects` has changed how often answers prefer other clusters. A few
-    /// services are updated in place. Many are queued for a rebuild instead, so that other updates do not wait.
-    pub fn apply_shedding_changes(&mut self, subjects: Vec<LoadSubject>) {
-        let TableUpdater { publisher, overrides, index, .. } = self;
-        let is_long = subjects.len() > SERVICES_PER_TURN;
-        let mut services = Vec::new();
-        for subject in subjects {
-            // The load of a Service also applies to the host names that route to it.
-            if let LoadSubject::Service(cluster, FederatedKey::Service(key)) = &subject {
-                services.extend(index.hosts_of_service(*cluster, key).map(FederatedKey::Host));
-            }
-            match subject {
-                LoadSubject::Cluster(cluster) => overrides.publish_cluster(publisher, cluster),
-                // The shedding of a host name also depends on its backend Services.
-                LoadSubject::Service(_, key) if is_long || key.as_host().is_some() => services.push(key),
-                LoadSubject::Service(_, key) => {
-                    publisher.set_service_shedding(&key, |cluster| {
-                        service_shedding(&overrides.loads, &overrides.directives, cluster, &key)
-                    });
-                    yield_if_due();
-                }
-            }
-        }
-        sort_paced(&mut services, Ord::cmp);
-        dedup_paced(&mut services);
-        self.queue_services(services);
     }
 
     /// Hides the services that a cluster has lost in a mass deletion, without waiting for their table entries to be

@@ -43,7 +43,7 @@ impl TestTracker {
         TestTracker(DirectiveTracker::new(TTL))
     }
 
-    fn apply(&mut self, cluster: ClusterId, directive: Directive, second: u64) -> Vec<LoadSubject> {
+    fn apply(&mut self, cluster: ClusterId, directive: Directive, second: u64) -> Vec<DirectiveSubject> {
         let update = Update::Apply(named("directive", directive));
         self.0.apply(cluster, update, at(second), clock(second as i64)).changed_subjects
     }
@@ -54,7 +54,7 @@ impl TestTracker {
             self.0.tick(next);
         }
         self.0.tick(at(second));
-        let shifted_share = self.0.effect(&LoadSubject::Cluster(C0)).shifted_share;
+        let shifted_share = self.0.effect(&DirectiveSubject::Cluster(C0)).shifted_share;
         DirectiveEffect { shifted_share, ..self.0.service_effect(C0, &key()) }
     }
 }
@@ -127,10 +127,10 @@ fn a_directive_continues_after_a_restart() {
 #[test]
 fn directives_for_a_service_and_its_cluster_are_combined() {
     let mut tracker = TestTracker::new();
-    let subject = LoadSubject::Service(C0, key());
+    let subject = DirectiveSubject::Service(C0, key());
     assert_eq!(
         tracker.apply(C0, directive(DirectiveAction::Drain { duration: Duration::ZERO }, None, None), 0),
-        [LoadSubject::Cluster(C0)]
+        [DirectiveSubject::Cluster(C0)]
     );
     let up = Directive { service: Some(key()), ..directive(DirectiveAction::ForceUp, None, None) };
     let changes = tracker.0.apply(C0, Update::Apply(named("another", up)), at(1), clock(1));
@@ -147,7 +147,7 @@ fn directives_for_a_service_and_its_cluster_are_combined() {
     let keep = vec![ObjectKey { namespace: "signpost".into(), name: "directive".into() }];
     let list = |keep| Update::Reset { kind: ObjectKind::Directive, objects: vec![], keep };
     assert_eq!(tracker.0.apply(C0, list(keep), at(5), clock(5)), DirectiveChanges::default());
-    assert_eq!(tracker.0.apply(C0, list(vec![]), at(6), clock(6)).changed_subjects, [LoadSubject::Cluster(C0)]);
+    assert_eq!(tracker.0.apply(C0, list(vec![]), at(6), clock(6)).changed_subjects, [DirectiveSubject::Cluster(C0)]);
 }
 
 #[test]

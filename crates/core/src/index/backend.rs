@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::stored::{ReadinessRules, StoredEntry, StoredSlice};
-use crate::model::{ClusterAddress, ClusterBackend, ClusterId, Label, Pod, Port, Readiness};
+use crate::model::{AutoscalerAnnotation, ClusterAddress, ClusterBackend, ClusterId, Label, Pod, Port, Readiness};
 
 /// Returns a cluster's addresses, ports and readiness for one service, from the Service and slices in `entry`; `None` if
 /// there is no Service with addresses of its own. `spare` contains unused results whose buffers are reused.
@@ -47,6 +47,7 @@ pub(super) fn build_backend(
     backend.export_created_at = export_created_at;
     backend.sticky = service.sticky;
     backend.overrides = service.overrides;
+    backend.names_autoscaler = matches!(service.autoscaler.as_deref(), Some(AutoscalerAnnotation::Named(_)));
     backend.probe = service.probe();
     backend.bindings = service.bindings.iter().collect();
     backend.pods.clear();

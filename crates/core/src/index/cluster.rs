@@ -18,6 +18,7 @@ mod readiness;
 mod service_store;
 mod slices;
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 pub use self::limits::{LimitExceeded, MAX_SLICES};
@@ -33,8 +34,8 @@ use super::object::{LIST_FACTOR, Object, ObjectKey, Update};
 use super::packed::EntryKey;
 use super::stored::StoredService;
 use crate::model::{
-    ClusterId, Endpoint, EndpointSlice, Exposure, FederatedKey, Moment, Service, ServiceExport, ServiceImport,
-    ServiceKey,
+    AutoscalerAnnotation, ClusterId, Endpoint, EndpointSlice, Exposure, FederatedKey, Moment, Service, ServiceExport,
+    ServiceImport, ServiceKey,
 };
 use crate::pacing::{paced, sorted_unique_paced, yield_if_due};
 
@@ -122,6 +123,17 @@ impl ClusterObjects {
                 ..service.to_service(key)
             }),
             slices: entry.slices.iter().map(|slice| slice.to_slice(key)).collect(),
+        })
+    }
+
+    /// Returns what the load of a Service depends on; `None` unless the Service exists and a name needs it.
+    pub fn workload(&self, key: &ServiceKey) -> Option<Workload> {
+        let entry = self.services.read(key);
+        let service = entry.service.as_ref()?;
+        let is_needed = self.has_name(key, service) || self.hosts.refers_to(key);
+        is_needed.then(|| Workload {
+            autoscaler: service.autoscaler.as_deref().cloned(),
+            ready_pod_range: entry.ready_pod_range(),
         })
     }
 
@@ -343,7 +355,11 @@ impl ClusterObjects {
             }
             Object::Route(_) | Object::Gateway(_) | Object::Namespace(_) => self.hosts.put(object, pending.now),
             // Other modules store these objects.
-            Object::Load(_) | Object::Ballot(_) | Object::Directive(..) | Object::AcmeUpdates(..) => {}
+            Object::Load(_)
+            | Object::Autoscaler(_)
+            | Object::Ballot(_)
+            | Object::Directive(..)
+            | Object::AcmeUpdates(..) => {}
         }
     }
 
@@ -471,6 +487,22 @@ pub struct ServiceObjects {
     /// True if the Service is not ready, because it has a selector but has had no EndpointSlice for too long.
     pub slices_overdue: bool,
     pub slices: Vec<EndpointSlice>,
+}
+
+/// Properties of a Service in one cluster that its load depends on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Workload {
+    /// Annotation `signpost.dev/autoscaler`.
+    pub autoscaler: Option<AutoscalerAnnotation>,
+    /// Possible numbers of ready pods, because peers round them; `None` if there are no EndpointSlices to count them in.
+    pub ready_pod_range: Option<RangeInclusive<u32>>,
+}
+
+impl Workload {
+    /// Returns the number of ready pods, if it is known exactly.
+    pub fn ready_pods(&self) -> Option<u32> {
+        self.ready_pod_range.as_ref().filter(|range| range.start() == range.end()).map(|range| *range.start())
+    }
 }
 
 /// Services that an update of a cluster's objects changed, and other results of the update.

@@ -38,6 +38,8 @@ object_kinds! {
     ServiceImport => SERVICE_IMPORT,
     ServiceLoad => SERVICE_LOAD,
     ClusterLoad => CLUSTER_LOAD,
+    /// HorizontalPodAutoscaler, whose status gives a Service its load.
+    Autoscaler => AUTOSCALER,
     /// Lease with the ballot of a Signpost instance.
     Lease => LEASE,
     /// ConfigMap with an operator's instruction for the cluster or one of its services.
@@ -89,7 +91,7 @@ impl ObjectKind {
         ObjectKind::ALL.into_iter().find(|kind| kind.label() == label)
     }
 
-    /// Reports whether objects of this kind report the load of a cluster or service (ClusterLoad, ServiceLoad).
+    /// Reports whether objects of this kind report the load of a cluster or service (autoscaler, ServiceLoad, ClusterLoad).
     pub fn is_load(self) -> bool {
         self.spec().store == Store::Loads
     }
@@ -215,9 +217,9 @@ pub enum Requirement {
     },
     /// Kind that a cluster need not have. If it is not installed or may not be read, it counts as having no objects.
     Optional,
-    /// Kind with directives (operators' instructions, such as a drain), if enabled for this cluster. Missing permissions
-    /// mean no directives, and cause a warning.
-    Directives,
+    /// Kind that every API server has, and that only one feature needs: directives or autoscalers. Missing permissions mean
+    /// no objects, and cause a warning.
+    Feature,
     /// Ballots, which the configuration enables for this cluster. Missing permissions mean that the
     /// cluster abstains, and cause a warning.
     Votes,
@@ -334,6 +336,19 @@ const CLUSTER_LOAD: KindSpec = KindSpec {
     is_read: has_services,
 };
 
+const AUTOSCALER: KindSpec = KindSpec {
+    name: "HorizontalPodAutoscaler",
+    plural: "HorizontalPodAutoscalers",
+    label: "horizontalpodautoscaler",
+    group: &AUTOSCALING_GROUP,
+    resource: "horizontalpodautoscalers",
+    scope: KindScope::ExportedNamespaces,
+    selector: KindSelector::All,
+    requirement: Requirement::Feature,
+    store: Store::Loads,
+    is_read: |cluster| has_services(cluster) && cluster.autoscalers,
+};
+
 const LEASE: KindSpec = KindSpec {
     name: "Lease",
     plural: "ballots",
@@ -355,7 +370,7 @@ const DIRECTIVE: KindSpec = KindSpec {
     resource: "configmaps",
     scope: KindScope::DirectiveNamespace,
     selector: KindSelector::Marker(DIRECTIVE_LABEL),
-    requirement: Requirement::Directives,
+    requirement: Requirement::Feature,
     store: Store::Directives,
     is_read: |cluster| {
         (has_services(cluster) && cluster.directive_namespace.is_some())
@@ -472,6 +487,7 @@ const CORE_GROUP: ApiGroup = ApiGroup {
     ],
 };
 const DISCOVERY_GROUP: ApiGroup = ApiGroup { versions: &["discovery.k8s.io/v1"], other_kinds: &[] };
+const AUTOSCALING_GROUP: ApiGroup = ApiGroup { versions: &["autoscaling/v2"], other_kinds: &[] };
 const COORDINATION_GROUP: ApiGroup = ApiGroup { versions: &["coordination.k8s.io/v1"], other_kinds: &["Lease"] };
 const SIGNPOST_GROUP: ApiGroup = ApiGroup { versions: &["signpost.dev/v1alpha1"], other_kinds: &[] };
 const MCS_GROUP: ApiGroup =

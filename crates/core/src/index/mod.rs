@@ -36,7 +36,7 @@ mod stored;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use cluster::{ClusterPolicy, LimitExceeded, MAX_SLICES, ServiceObjects, SlicePolicy};
+pub use cluster::{ClusterPolicy, LimitExceeded, MAX_SLICES, ServiceObjects, SlicePolicy, Workload};
 pub use hosts::AnnotationSources;
 pub use losses::LossGuard;
 pub use services::AllServices;
@@ -247,6 +247,11 @@ impl Index {
     /// Returns the Service and EndpointSlices that a cluster has for a service key.
     pub fn service_objects(&self, cluster: ClusterId, key: &ServiceKey) -> Option<ServiceObjects> {
         self.clusters[cluster.index()].service_objects(key)
+    }
+
+    /// Returns what the load of a cluster's Service depends on; `None` unless the Service exists and a name needs it.
+    pub fn workload(&self, cluster: ClusterId, key: &ServiceKey) -> Option<Workload> {
+        self.clusters[cluster.index()].workload(key)
     }
 
     /// Returns the objects of a cluster whose annotations concern a service or host name.

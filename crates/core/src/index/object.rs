@@ -11,8 +11,8 @@ use super::kind::ObjectKind;
 use crate::model::directive::Directive;
 use crate::model::health::Ballot;
 use crate::model::{
-    EndpointSlice, Gateway, Label, LoadReport, Namespace, Route, Service, ServiceExport, ServiceImport, ServiceKey,
-    text,
+    Autoscaler, EndpointSlice, Gateway, Label, LoadReport, Namespace, Route, Service, ServiceExport, ServiceImport,
+    ServiceKey, text,
 };
 
 /// Decoded Kubernetes object of a cluster.
@@ -27,6 +27,7 @@ pub enum Object {
     Gateway(Box<Gateway>),
     Namespace(Namespace),
     Load(LoadReport),
+    Autoscaler(Autoscaler),
     Ballot(Ballot),
     Directive(ObjectKey, Directive),
     /// Unverified `data` of a ConfigMap with dynamic updates.
@@ -77,6 +78,7 @@ impl Object {
             Object::Namespace(_) => ObjectKind::Namespace,
             Object::Load(LoadReport { service: Some(_), .. }) => ObjectKind::ServiceLoad,
             Object::Load(LoadReport { service: None, .. }) => ObjectKind::ClusterLoad,
+            Object::Autoscaler(_) => ObjectKind::Autoscaler,
             Object::Ballot(_) => ObjectKind::Lease,
             Object::Directive(..) => ObjectKind::Directive,
             Object::AcmeUpdates(..) => ObjectKind::AcmeUpdates,
@@ -93,9 +95,8 @@ impl Object {
             Object::Gateway(gateway) => ObjectKey::new(&gateway.key.namespace, &gateway.key.name),
             Object::Namespace(namespace) => ObjectKey { namespace: "".into(), name: namespace.name.as_str().into() },
             Object::Load(LoadReport { service: Some(key), .. }) => ObjectKey::from(key),
-            Object::Load(LoadReport { service: None, .. }) => {
-                ObjectKey { namespace: "".into(), name: CLUSTER_LOAD_NAME.into() }
-            }
+            Object::Load(LoadReport { service: None, .. }) => ObjectKey::of_cluster_load(),
+            Object::Autoscaler(autoscaler) => ObjectKey::new(&autoscaler.namespace, &autoscaler.name),
             Object::Directive(key, _) | Object::AcmeUpdates(key, _) => key.clone(),
             // These objects are in the one namespace that the configuration names.
             Object::Ballot(ballot) => ObjectKey { namespace: "".into(), name: ballot.instance.clone() },
@@ -109,6 +110,11 @@ pub const CLUSTER_LOAD_NAME: &str = "cluster";
 impl ObjectKey {
     pub fn new(namespace: &Label, name: &Arc<str>) -> ObjectKey {
         ObjectKey { namespace: namespace.as_str().into(), name: name.clone() }
+    }
+
+    /// Returns the key of a cluster's only ClusterLoad.
+    pub(crate) fn of_cluster_load() -> ObjectKey {
+        ObjectKey { namespace: "".into(), name: CLUSTER_LOAD_NAME.into() }
     }
 
     /// Converts to a service key; `None` if the namespace or name is not a valid DNS label, as no service has such a key.

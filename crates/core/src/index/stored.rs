@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::net::IpAddr;
 use std::num::NonZeroU16;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bumpalo::Bump;
@@ -17,8 +18,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::hosts::Address;
 use crate::model::probe_spec::ProbeSpec;
 use crate::model::{
-    AnnotationOverrides, BackendPort, ClusterAddress, Endpoint, EndpointSlice, Exposure, GatewayAddresses, GatewayKey,
-    Label, Port, Protocol, Readiness, ReportedReadiness, Service, ServiceBinding, ServiceKey,
+    AnnotationOverrides, AutoscalerAnnotation, BackendPort, ClusterAddress, Endpoint, EndpointSlice, Exposure,
+    GatewayAddresses, GatewayKey, Label, Port, Protocol, Readiness, ReportedReadiness, Service, ServiceBinding,
+    ServiceKey,
 };
 
 /// Service and EndpointSlices that a cluster has for one service key.
@@ -73,6 +75,22 @@ impl StoredEntry<'_> {
         }
         let minimum = self.service.as_ref().and_then(|service| service.overrides.min_ready);
         let Some(minimum) = minimum.filter(|_| !self.slices.is_empty()) else { return false };
+        !self.pod_counts().iter().any(|pods| minimum.is_met(pods.ready, pods.total))
+    }
+
+    /// Returns the possible numbers of ready pods, which is one number unless a peer has reported it. Returns `None` if there
+    /// are no slices to count them in.
+    pub fn ready_pod_range(&self) -> Option<RangeInclusive<u32>> {
+        if let Some(reported) = self.service.as_ref().and_then(|service| service.readiness.as_ref()) {
+            return reported.ready_pod_range();
+        }
+        let [ipv4, ipv6] = self.pod_counts();
+        let count = ipv4.ready.max(ipv6.ready) as u32;
+        (!self.slices.is_empty()).then_some(count..=count)
+    }
+
+    /// Counts the pods that are not terminating, for IPv4 and for IPv6.
+    fn pod_counts(&self) -> [PodCount; 2] {
         // A dual-stack pod is in one slice of each family, and a pod that moves can be in two of the same.
         let mut families = [BTreeMap::<IpAddr, bool>::new(), BTreeMap::new()];
         let endpoints = self.slices.iter().flat_map(|slice| slice.endpoints.iter());
@@ -81,10 +99,7 @@ impl StoredEntry<'_> {
             let pods = &mut families[usize::from(address.is_ipv6())];
             *pods.entry(address).or_default() |= endpoint.ready && endpoint.serving;
         }
-        !families.iter().any(|pods| {
-            let ready_count = pods.values().filter(|is_ready| **is_ready).count();
-            minimum.is_met(ready_count, pods.len())
-        })
+        families.map(|pods| PodCount { ready: pods.values().filter(|is_ready| **is_ready).count(), total: pods.len() })
     }
 
     /// Returns whether the Service has a ready endpoint for `port`, or for any port if that is `None`.
@@ -111,7 +126,8 @@ impl StoredEntry<'_> {
     /// Returns everything that follows from the slices, except the pods.
     pub fn report_readiness(&self, rules: ReadinessRules) -> ReportedReadiness {
         let as_backend = self.is_headless().then(|| self.readiness_with(rules, true));
-        ReportedReadiness { overall: self.readiness(rules), as_backend }
+        let min_ready_pods = self.ready_pod_range().map(|range| ReportedReadiness::round_pods(*range.start()));
+        ReportedReadiness { overall: self.readiness(rules), as_backend, min_ready_pods }
     }
 
     /// Returns the readiness without the check of `min-ready`. If `needs_ports` is true, an endpoint counts only for
@@ -144,6 +160,12 @@ impl StoredEntry<'_> {
         }
         service.readiness_by_port(&incomplete)
     }
+}
+
+/// Pods of a Service that have an address of one family.
+struct PodCount {
+    ready: usize,
+    total: usize,
 }
 
 /// Reports whether a route's `reference` to a port, by number or by name, means this `port` of a Service.
@@ -204,6 +226,7 @@ pub(super) struct StoredService<'a> {
     readiness: Option<Box<ReportedReadiness>>,
     pub sticky: bool,
     pub overrides: AnnotationOverrides,
+    pub autoscaler: Option<Box<AutoscalerAnnotation>>,
     /// Probe settings in text form; `None`: the defaults.
     probe: Option<&'a str>,
     pub bindings: PackedList<'a, ServiceBinding>,
@@ -231,6 +254,7 @@ impl<'a> StoredService<'a> {
             readiness: service.readiness.clone(),
             sticky: service.sticky,
             overrides: service.overrides,
+            autoscaler: service.autoscaler.clone(),
             probe: service.probe.as_ref().map(|probe| &*arena.alloc_str(&probe.to_string())),
             bindings: PackedList::new(&service.bindings, arena),
         }
@@ -259,6 +283,7 @@ impl<'a> StoredService<'a> {
             readiness: self.readiness.clone(),
             sticky: self.sticky,
             overrides: self.overrides,
+            autoscaler: self.autoscaler.clone(),
             probe: self.probe(),
             bindings: self.bindings.iter().collect(),
             route: None,

@@ -47,6 +47,16 @@ pub struct NameStandings {
     order_count: usize,
 }
 
+/// Move of the clients of one order after the loss of clusters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Takeover {
+    pub order: u8,
+    /// Lost clusters that serve the order now.
+    pub senders: Vec<ClusterId>,
+    /// Clusters that would serve it then; empty if only drained or failing clusters and maintenance pages remain.
+    pub receivers: Vec<ClusterId>,
+}
+
 #[derive(Debug, Clone, Copy)]
 struct RankedMember {
     member: Member,
@@ -120,12 +130,22 @@ impl NameStandings {
         has_last_cluster && self.state() != Some(NameState::Down)
     }
 
-    /// Reports whether `cluster` is the only one of an order that can serve the name and is not drained.
-    pub fn depends_on(&self, cluster: ClusterId) -> bool {
-        self.orders().any(|order| {
-            let usable = order.iter().filter(|ranked| ranked.can_serve() && !ranked.member.facts.is_drained);
-            usable.map(|ranked| ranked.member.cluster).eq([cluster])
-        })
+    /// Returns the moves after the loss of these clusters, one for each order that some of them serve.
+    pub fn takeovers(&self, lost: &[ClusterId]) -> Vec<Takeover> {
+        let mut takeovers = Vec::new();
+        for order in self.orders() {
+            let serving = order.iter().filter(|ranked| ranked.serves()).map(|ranked| ranked.member.cluster);
+            let senders = Vec::from_iter(serving.filter(|cluster| lost.contains(cluster)));
+            if senders.is_empty() {
+                continue;
+            }
+            let remaining = order.iter().filter(|ranked| !lost.contains(&ranked.member.cluster));
+            let usable = remaining.filter(|ranked| ranked.can_serve() && !ranked.member.facts.is_drained);
+            let best = usable.clone().map(RankedMember::place).min();
+            let receivers = usable.filter(|ranked| Some(ranked.place()) == best).map(|ranked| ranked.member.cluster);
+            takeovers.push(Takeover { order: order[0].member.order, senders, receivers: receivers.collect() });
+        }
+        takeovers
     }
 
     /// Reports whether a cluster other than `cluster` can serve the name.

@@ -240,8 +240,8 @@ pub enum Reason {
     NoGatewayService { gateway: GatewayKey, more: usize },
     #[error("does not vote, because its votes cannot be read: grant the permissions in config/rbac")]
     VotesForbidden,
-    #[error("directives have no effect, because they cannot be read: grant the permissions in config/rbac")]
-    DirectivesForbidden,
+    #[error("{kinds} have no effect, because they cannot be read: grant the permissions in config/rbac")]
+    FeatureForbidden { kinds: String },
     #[error("host names may be missing, because {kinds} cannot be read: grant the permissions in config/rbac")]
     RoutesForbidden { kinds: String },
     #[error("limits.objectsPerCluster ({limit}) is reached, further {kinds} are ignored")]
@@ -343,7 +343,7 @@ impl Reason {
             HeadlessConflict | PortConflict { .. } => Category::ExportConflict,
             NoGatewayApi { .. } | RoutesForbidden { .. } => Category::RoutesUnknown,
             NoGatewayService { .. } => Category::Cluster,
-            ReadFailed { .. } | NoMcsApi | VotesForbidden | DirectivesForbidden => Category::Cluster,
+            ReadFailed { .. } | NoMcsApi | VotesForbidden | FeatureForbidden { .. } => Category::Cluster,
             TooManyObjects { .. } | TooManySlices { .. } | TooManyEndpoints { .. } => Category::Cluster,
             PeerOverBudget { .. } | TooManyProbes(_) => Category::Cluster,
             TooManyLoadBalancerNames(_) | HeldDeletions { .. } | MassUnready(_) => Category::Cluster,

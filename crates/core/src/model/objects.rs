@@ -1,14 +1,16 @@
 //! Kubernetes objects of one cluster, reduced to the fields that answers need.
 
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::label::{Label, ServiceKey};
 use super::probe_spec::ProbeSpec;
-use super::{ClusterAddress, Exposure, GatewayAddresses, GatewayKey, Load, Port, Route, ServiceBinding, text};
+use super::{
+    AutoscalerAnnotation, ClusterAddress, Exposure, GatewayAddresses, GatewayKey, Port, Route, ServiceBinding, text,
+};
 
 /// Service object of one cluster, reduced to the fields that answers need.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +56,9 @@ pub struct Service {
     /// True for `sessionAffinity: ClientIP`: a client should stay with the backend that it received first.
     pub sticky: bool,
     pub overrides: AnnotationOverrides,
+    /// Annotation `signpost.dev/autoscaler`; `None`: the Service has the autoscaler whose target has its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autoscaler: Option<Box<AutoscalerAnnotation>>,
     /// Settings for health probes of the external addresses; `None`: the defaults. Serde skips the field: snapshots store
     /// the annotation's text instead, which can only be parsed together with the Service's ports.
     #[serde(skip)]
@@ -89,6 +94,7 @@ impl Service {
             readiness: None,
             sticky: false,
             overrides: AnnotationOverrides::default(),
+            autoscaler: None,
             probe: None,
             bindings: Vec::new(),
             route: None,
@@ -119,6 +125,20 @@ pub struct ReportedReadiness {
     pub overall: Readiness,
     /// Readiness of a headless Service for routes. They need its ports, whereas its own records do not.
     pub as_backend: Option<Readiness>,
+    /// Number of ready pods, rounded down to 0 or a power of 4, so that most rollouts do not change it.
+    pub min_ready_pods: Option<u32>,
+}
+
+impl ReportedReadiness {
+    /// Returns the value of [`min_ready_pods`](Self::min_ready_pods) for an exact number.
+    pub fn round_pods(ready_pods: u32) -> u32 {
+        ready_pods.checked_ilog(4).map_or(0, |exponent| 4_u32.pow(exponent))
+    }
+
+    /// Returns the possible numbers of ready pods.
+    pub fn ready_pod_range(&self) -> Option<RangeInclusive<u32>> {
+        self.min_ready_pods.map(|min| min..=min.saturating_mul(4).saturating_sub(1))
+    }
 }
 
 /// EndpointSlice object of one cluster, reduced to the fields that answers need.
@@ -192,7 +212,6 @@ pub struct AnnotationOverrides {
     pub weight: Option<u16>,
     /// TTL of the answers in seconds, if it is lower than that of the zone.
     pub ttl: Option<u32>,
-    pub load: Option<Load>,
     /// Rank as a standby within the cluster's group, at most [`MAX_PRIORITY`](AnnotationOverrides::MAX_PRIORITY). The lowest
     /// number gets the traffic. The default is 0.
     pub priority: Option<u8>,
@@ -210,7 +229,6 @@ impl AnnotationOverrides {
         AnnotationOverrides {
             weight: self.weight.or(defaults.weight),
             ttl: self.ttl.or(defaults.ttl),
-            load: self.load.or(defaults.load),
             priority: self.priority.or(defaults.priority),
             min_ready: self.min_ready.or(defaults.min_ready),
         }
@@ -219,8 +237,12 @@ impl AnnotationOverrides {
     /// Returns `cluster_weight` scaled by the annotation's percentage. The result is 0 only if the weight or the percentage
     /// is 0, because 0 means that the backend is drained.
     pub fn backend_weight(&self, cluster_weight: u16) -> u16 {
-        let percentage = u32::from(self.weight.unwrap_or(Self::MAX_WEIGHT).min(Self::MAX_WEIGHT));
-        (u32::from(cluster_weight) * percentage).div_ceil(u32::from(Self::MAX_WEIGHT)) as u16
+        (u32::from(cluster_weight) * u32::from(self.weight_percent())).div_ceil(u32::from(Self::MAX_WEIGHT)) as u16
+    }
+
+    /// Returns the percentage of the cluster's weight that the backend has, from 0 to 100.
+    pub fn weight_percent(&self) -> u8 {
+        self.weight.unwrap_or(Self::MAX_WEIGHT).min(Self::MAX_WEIGHT) as u8
     }
 }
 
@@ -247,20 +269,6 @@ pub struct ServiceImport {
     /// `spec.ips`; empty for a headless service.
     pub addresses: Vec<IpAddr>,
     pub ports: Vec<Port>,
-}
-
-/// Load of one service or of a whole cluster, as a ServiceLoad or ClusterLoad publishes it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct LoadReport {
-    /// Service whose load is reported; `None`: the report is for the whole cluster.
-    pub service: Option<ServiceKey>,
-    /// Used part of the capacity, as the object states it; `None`: the object's value is invalid.
-    pub load: Option<Load>,
-    /// Time for which the load is valid, counted from the first receipt of this report.
-    pub valid_for: Duration,
-    /// Hash of the published values. Two reports with the same hash are one report that was received twice.
-    pub fingerprint: u64,
 }
 
 #[cfg(test)]

@@ -53,31 +53,28 @@ impl<'a> ServiceView<'a> {
         random: &mut Random,
         affinity: Option<u64>,
     ) -> usize {
-        if source == AddressSource::Service {
+        if source == AddressSource::Service && scratch.has_shares {
             let selection = scratch.summary.selection(v4);
-            scratch.swap_bands_by_load(random, |candidate| candidate.is_first_choice(selection, v4));
-            if scratch.has_shares {
-                // A suspect cluster only gets its share if all are suspect.
-                let has_choice = scratch.candidates.iter().any(|candidate| candidate.is_first_choice(selection, v4));
-                self.draw_share(
-                    scratch,
-                    |candidate| {
-                        if has_choice {
-                            candidate.is_first_choice(selection, v4)
-                        } else {
-                            candidate.is_selected(selection, v4)
-                        }
-                    },
-                    random,
-                    affinity,
-                );
-            }
+            // A suspect cluster only gets its share if all are suspect.
+            let has_choice = scratch.candidates.iter().any(|candidate| candidate.is_first_choice(selection, v4));
+            self.draw_share(
+                scratch,
+                |candidate| {
+                    if has_choice {
+                        candidate.is_first_choice(selection, v4)
+                    } else {
+                        candidate.is_selected(selection, v4)
+                    }
+                },
+                random,
+                affinity,
+            );
         }
 
         scratch.draw_address_order(random, affinity);
         let mut limit = self.collect_addresses(v4, source, scratch);
         if source == AddressSource::Service && scratch.summary.has_only_own_cluster(v4) {
-            // Load may have put another band first.
+            // Load may have replaced the client's own cluster.
             let first_band = scratch.summary.bands().next();
             let mut in_first_band =
                 scratch.candidates.iter().filter(|candidate| Some(candidate.state.band) == first_band);

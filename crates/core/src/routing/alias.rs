@@ -22,7 +22,7 @@ pub struct TieBreaker<'r> {
 
 impl Scratch {
     /// Returns the rule that selects the clusters among which [`ServiceView::select_first`] chooses.
-    pub(super) fn alias_selection(&self) -> Selection {
+    pub fn alias_selection(&self) -> Selection {
         let with_address = self.candidates.iter().filter(|candidate| candidate.state.has_address());
         let family = ActiveGroup::among(with_address.map(contender)).map_or(Family::Better, |active| active.family);
         Selection::among(&self.candidates, family, |_| true)
@@ -35,7 +35,6 @@ impl<'a> ServiceView<'a> {
     /// which clusters were eligible.
     pub fn select_first(&self, scratch: &mut Scratch, tie_breaker: &mut TieBreaker<'_>) -> Option<(u16, Selection)> {
         let selection = scratch.alias_selection();
-        scratch.swap_bands_by_load(tie_breaker.random, |candidate| selection.includes(&candidate.state));
         let affinity = self.affinity(tie_breaker.client);
         let drawn =
             self.draw_first(scratch, |candidate| selection.includes(&candidate.state), tie_breaker.random, affinity)?;

@@ -54,8 +54,7 @@ impl<'a> ServiceView<'a> {
         (alpn.is_empty() == binding.alpn.is_empty()).then_some(BindingEntry { alpn, ..binding })
     }
 
-    /// Returns the groups of equally preferred clusters (bands) for an SVCB or HTTPS answer, best first. If the best group
-    /// is overloaded, it swaps places with the second one in a random share of the answers.
+    /// Returns the groups of equally preferred clusters (bands) for an SVCB or HTTPS answer, best first.
     pub fn binding_bands(
         &self,
         selection: Selection,
@@ -63,7 +62,6 @@ impl<'a> ServiceView<'a> {
         random: &mut Random,
         affinity: Option<u64>,
     ) -> impl Iterator<Item = Band> + use<> {
-        scratch.swap_bands_by_load(random, |candidate| selection.includes(&candidate.state));
         self.draw_share(scratch, |candidate| selection.includes(&candidate.state), random, affinity);
         scratch.draw_address_order(random, affinity);
         let selected = scratch.candidates.iter().filter(|candidate| selection.includes(&candidate.state));

@@ -6,7 +6,6 @@ use super::order::AddressOrder;
 use super::selection::CandidateState;
 use super::{Band, Selection};
 use crate::ladder::{Family, Standing, withholds_failing_ipv6};
-use crate::load::Shedding;
 use crate::location::{DistanceRank, Proximity};
 use crate::model::{ClusterId, Health};
 use crate::table::ServiceEntry;
@@ -24,7 +23,8 @@ pub struct VisibleCandidate {
     pub has_share: bool,
     /// Share of answers that a gradual drain has moved away, in 255ths.
     pub drain_share: u8,
-    pub shedding: Shedding,
+    /// True if this answer moves the client away from the cluster, because of a gradual drain or its load.
+    pub is_left: bool,
     pub flags: u8,
     /// Offset of this cluster's list of ports in the service's encoded data.
     pub ports: u32,
@@ -47,15 +47,13 @@ pub(super) const UNRESPONSIVE_PENALTY: u8 = 2;
 
 impl VisibleCandidate {
     /// Decodes what a client can reach in one cluster (`candidate`) of the service `entry`. The client's `proximity` to the
-    /// cluster selects pod, clusterIP or load balancer addresses. The caller must already have merged the cluster-wide load
-    /// and responsiveness into `shedding` and `unresponsive`. `is_held` is true if most services of the cluster became
+    /// cluster selects pod, clusterIP or load balancer addresses. `is_held` is true if most services of the cluster became
     /// unready at once.
     #[inline(always)]
     pub(super) fn new(
         entry: ServiceEntry<'_>,
         candidate: CandidateEntry,
         proximity: Proximity,
-        shedding: Shedding,
         unresponsive: bool,
         is_held: bool,
     ) -> VisibleCandidate {
@@ -81,7 +79,7 @@ impl VisibleCandidate {
         };
 
         let state = CandidateState {
-            band: Band::new(proximity.distance, false),
+            band: Band::new(proximity.distance),
             standing: Standing::WORKING,
             ready: true,
             drained: false,
@@ -99,7 +97,7 @@ impl VisibleCandidate {
             cluster: candidate.cluster(),
             // Drained candidates (weight 0) are only returned without others, and then weigh the same.
             weight: candidate.weight().max(1),
-            shedding,
+            is_left: false,
             flags: candidate.flags(),
             ports: candidate.ports_at(),
             pods,
@@ -141,6 +139,11 @@ impl VisibleCandidate {
     #[inline]
     pub(super) fn is_first_choice(&self, selection: Selection, v4: bool) -> bool {
         self.is_selected(selection, v4) && !self.is_suspect_in(v4)
+    }
+
+    /// Returns the share of answers that a gradual drain has not moved away, from 0 to 1.
+    pub fn undrained_share(&self) -> f64 {
+        1.0 - f64::from(self.drain_share) / 255.0
     }
 
     /// Reports whether the candidate has more than one address of a family.
@@ -199,7 +202,7 @@ impl VisibleCandidate {
         self.suspect_count(v4) > 0 && self.healthy_count(v4) == 0
     }
 
-    /// Reports whether this is the client's own cluster, and it is available, not overloaded, and has no
+    /// Reports whether this is the client's own cluster, and it is available, not held, and has no
     /// suspect address. False for pods of headless Services, whose clients need the pods of all clusters.
     pub fn is_working_own_cluster(&self) -> bool {
         let CandidateState { band, standing, .. } = &self.state;

@@ -7,15 +7,13 @@ use crate::table::entry::UNLISTED;
 /// Omits all candidates that are not in the active group. Returns false if only unlisted ones have addresses.
 ///
 /// A gradual drain passes its share of the answers to the next group, if no other cluster of its own group can take it.
-/// `draw` is only called in this case, and returns a number below 255.
-pub(super) fn keep_active_group(candidates: &mut [VisibleCandidate], draw: impl FnOnce() -> u8) -> bool {
+pub(super) fn keep_active_group(candidates: &mut [VisibleCandidate]) -> bool {
     let listed = candidates.iter().filter(|candidate| candidate.state.has_address() && candidate.group != UNLISTED);
     let mut active = ActiveGroup::among(listed.clone().map(contender));
     if let Some(best) = active
-        && listed.clone().all(|candidate| candidate.drain_share > 0 || !is_among_best(candidate, best))
+        && listed.clone().all(|candidate| candidate.is_left || !is_among_best(candidate, best))
     {
-        let ticket = draw();
-        let staying = ActiveGroup::among(listed.filter(|candidate| candidate.drain_share <= ticket).map(contender));
+        let staying = ActiveGroup::among(listed.filter(|candidate| !candidate.is_left).map(contender));
         // A drain moves no answer to a worse rank.
         if staying.is_some_and(|staying| staying.rank == best.rank && staying.family == best.family) {
             active = staying;

@@ -12,18 +12,18 @@ pub struct Band(u8);
 
 impl Band {
     pub const COUNT: u8 = 2 * DistanceRank::COUNT;
-    /// Band of the client's own cluster, unless that is overloaded or suspect.
+    /// Band of the client's own cluster, unless that is held or suspect.
     pub const OWN_CLUSTER: Band = Band(0);
 
-    /// Returns the preference group of clusters in a distance rank. Overloaded clusters come after all others.
+    /// Returns the preference group of clusters in a distance rank.
     #[inline]
-    pub fn new(distance: DistanceRank, overloaded: bool) -> Band {
-        Band(distance.number() | if overloaded { DistanceRank::COUNT } else { 0 })
+    pub fn new(distance: DistanceRank) -> Band {
+        Band(distance.number())
     }
 
-    /// Returns the preference group with the same distance as this one, for overloaded clusters or for normal ones.
-    pub fn overloaded(self, overloaded: bool) -> Band {
-        Band::new(DistanceRank::new(self.0 % DistanceRank::COUNT), overloaded)
+    /// Returns the band for a cluster of this band in which most services became unready at once. It follows all distances.
+    pub fn held(self) -> Band {
+        Band(self.0 | DistanceRank::COUNT)
     }
 
     /// Returns the preference group that is `steps` places less preferred than this one, or the last possible group.
@@ -31,7 +31,8 @@ impl Band {
         Band(self.0.saturating_add(steps).min(Band::COUNT - 1))
     }
 
-    pub fn is_overloaded(self) -> bool {
+    /// Reports whether the band follows those of all distances.
+    pub fn is_behind_all_distances(self) -> bool {
         self.0 >= DistanceRank::COUNT
     }
 
@@ -130,7 +131,7 @@ pub enum Omission {
     Reserve,
     /// Another group of the `order` is active.
     Standby,
-    /// The group has shares, and this answer goes to another cluster.
+    /// This answer goes to another cluster, because of the group's shares, load or a gradual drain.
     NotDrawn,
     /// The candidate has no address of the requested family.
     NoAddress,
@@ -166,6 +167,11 @@ impl Selection {
     #[inline(always)]
     pub fn includes(self, candidate: &CandidateState) -> bool {
         candidate.has_address() && candidate.standing.is_listed(self.family, self.best)
+    }
+
+    /// Reports whether the answer includes a candidate because no other one ranks better, and not only as a spare.
+    pub fn is_best(self, candidate: &CandidateState) -> bool {
+        candidate.has_address() && candidate.standing.rank(self.family) == self.best
     }
 
     /// Returns the reason why the answer omits a candidate, or `None` if it is selected.
@@ -218,14 +224,8 @@ pub struct CandidateSummary {
     /// Ranks of the clusters with an IPv4 address. `ipv6` has the same for IPv6.
     ipv4: RankSet,
     ipv6: RankSet,
-    /// Distances from the client at which clusters have addresses, one bit per `DistanceRank`. The first word covers the clusters
-    /// with normal load, the second word the overloaded clusters.
+    /// Bands in which clusters have addresses, one bit for each.
     bands: [u64; 2],
-    /// True if reported load changes the order or the weights of the clusters.
-    loaded: bool,
-    /// Two bands (groups of equally preferred clusters) that change places in this answer, because the clusters of the
-    /// better band are loaded and give away a part of their clients.
-    swapped: Option<(Band, Band)>,
 }
 
 impl CandidateSummary {
@@ -286,47 +286,27 @@ impl CandidateSummary {
         self.any.ipv6
     }
 
-    pub fn set_loaded(&mut self) {
-        self.loaded = true;
-    }
-
     #[inline]
     fn add_band(&mut self, band: Band) {
         self.bands[usize::from(band.0 / DistanceRank::COUNT)] |= 1 << (band.0 % DistanceRank::COUNT);
     }
 
-    #[inline]
-    pub fn is_loaded(&self) -> bool {
-        self.loaded
-    }
-
-    /// Swaps two groups of equally preferred clusters in this answer, so that `next` takes load from `best`.
-    pub fn swap_bands(&mut self, best: Band, next: Band) {
-        self.swapped = Some((best, next));
-    }
-
     /// Returns the bands (groups of equally preferred clusters) that have an address, most preferred first.
     #[inline]
     pub fn bands(self) -> impl Iterator<Item = Band> {
-        let [mut normal, mut overloaded] = self.bands;
+        let [mut first_half, mut second_half] = self.bands;
         std::iter::from_fn(move || {
-            let next = if normal != 0 {
-                let next = normal.trailing_zeros() as u8;
-                normal &= normal - 1;
-                Band(next)
-            } else if overloaded != 0 {
-                let next = overloaded.trailing_zeros() as u8;
-                overloaded &= overloaded - 1;
-                Band(DistanceRank::COUNT | next)
+            if first_half != 0 {
+                let next = first_half.trailing_zeros() as u8;
+                first_half &= first_half - 1;
+                Some(Band(next))
+            } else if second_half != 0 {
+                let next = second_half.trailing_zeros() as u8;
+                second_half &= second_half - 1;
+                Some(Band(DistanceRank::COUNT | next))
             } else {
-                return None;
-            };
-            Some(match self.swapped {
-                None => next,
-                Some((best, second)) if best == next => second,
-                Some((best, second)) if second == next => best,
-                Some(_) => next,
-            })
+                None
+            }
         })
     }
 
@@ -401,7 +381,7 @@ mod tests {
                 ..Facts::default()
             };
             CandidateState {
-                band: Band::new(DistanceRank::ELSEWHERE, false),
+                band: Band::new(DistanceRank::ELSEWHERE),
                 standing: facts.standing(),
                 ready,
                 drained,
@@ -470,7 +450,10 @@ mod tests {
 
     #[test]
     fn bands_without_addresses_are_omitted() {
-        let band = |distance, overloaded| Band::new(DistanceRank::new(distance), overloaded);
+        let band = |distance, is_held| {
+            let band = Band::new(DistanceRank::new(distance));
+            if is_held { band.held() } else { band }
+        };
         let mut summary = CandidateSummary::default();
         assert_eq!(summary.bands().next(), None);
         for (band, ipv4) in [
@@ -484,7 +467,7 @@ mod tests {
             summary.add(&CandidateState { band, ipv4, ..candidates(&[""])[0].1 });
         }
         let expected = [(0, false), (3, false), (63, false), (0, true), (63, true)]
-            .map(|(distance, overloaded)| band(distance, overloaded));
+            .map(|(distance, is_held)| band(distance, is_held));
         assert_eq!(summary.bands().collect::<Vec<_>>(), expected);
     }
 }

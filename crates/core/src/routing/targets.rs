@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::view::in_band;
-use super::{Scratch, Selection, ServiceView, VisibleCandidate};
+use super::{LeftCluster, MoveScope, Scratch, Selection, ServiceView, TieBreaker, VisibleCandidate};
 use crate::dns::wire::record::MAX_RRSET_OCTETS;
 use crate::ladder::Family;
 use crate::random::Random;
@@ -88,7 +88,8 @@ pub(super) struct WeightScale {
 }
 
 impl WeightScale {
-    const UNIT: u32 = 256;
+    /// SRV weight of each target if all are equal.
+    pub const UNIT: u32 = 256;
 
     /// Returns the scale for `weights`, which must be above 0.
     #[inline]
@@ -242,15 +243,6 @@ impl<'a> ServiceView<'a> {
         summary.set_bands(candidates.iter().map(|candidate| &candidate.state));
     }
 
-    /// Rounds the weights that load has changed down to four significant bits, so that most changes of the load need no
-    /// new signature.
-    #[cold]
-    pub fn round_weights(&self, scratch: &mut Scratch) {
-        for candidate in scratch.candidates.iter_mut().filter(|candidate| candidate.shedding.fraction > 0) {
-            candidate.weight &= u16::MAX << 12_u32.saturating_sub(candidate.weight.leading_zeros());
-        }
-    }
-
     #[inline]
     fn is_starting(&self, candidate: &VisibleCandidate) -> bool {
         !candidate.state.ready && self.entry.ports(candidate.ports).is_starting()
@@ -260,18 +252,7 @@ impl<'a> ServiceView<'a> {
     pub fn find_targets(&self, requested: RequestedPorts<'a>, scratch: &Scratch) -> Option<Targets<'a>> {
         let selection =
             Selection::among(&scratch.candidates, Family::Better, |candidate| self.has_port(candidate, &requested));
-        let selected = scratch.candidates.iter().filter(|candidate| selection.includes(&candidate.state));
-        // A weight that is already known cannot change the scale, which saves the search for the port.
-        let mut known = 0;
-        let scale = WeightScale::new(selected.filter_map(|candidate| {
-            let (_, weight) = self.names_and_weight(candidate);
-            if weight == known || !self.has_port(candidate, &requested) {
-                return None;
-            }
-            known = weight;
-            Some(weight)
-        }));
-
+        let scale = self.weight_scale(&requested, selection, scratch);
         let targets = Targets { requested, selection, scale, sample: None };
         let mut any = false;
         self.for_each_target(&targets, scratch, |_| {
@@ -279,6 +260,42 @@ impl<'a> ServiceView<'a> {
             false
         });
         any.then_some(targets)
+    }
+
+    /// [Moves clients](ServiceView::move_clients) between the clusters of an SRV answer. Returns true if load can move them.
+    #[cold]
+    pub fn move_targets(
+        &self,
+        targets: &mut Targets<'_>,
+        scratch: &mut Scratch,
+        tie_breaker: &mut TieBreaker<'_>,
+    ) -> bool {
+        let Targets { requested, selection, .. } = *targets;
+        let scope = MoveScope {
+            selection,
+            can_answer: &|candidate| self.has_port(candidate, &requested) && !self.is_starting(candidate),
+            left_cluster: LeftCluster::Last,
+        };
+        let can_move = self.move_clients(scratch, &scope, tie_breaker);
+        // A cluster that replaces another one also gets its weight.
+        targets.scale = self.weight_scale(&requested, selection, scratch);
+        can_move
+    }
+
+    /// Returns the scale for the weights of the selected clusters that have a requested port.
+    #[inline(always)]
+    fn weight_scale(&self, requested: &RequestedPorts<'_>, selection: Selection, scratch: &Scratch) -> WeightScale {
+        let selected = scratch.candidates.iter().filter(|candidate| selection.includes(&candidate.state));
+        // A weight that is already known cannot change the scale, which saves the search for the port.
+        let mut known = 0;
+        WeightScale::new(selected.filter_map(|candidate| {
+            let (_, weight) = self.names_and_weight(candidate);
+            if weight == known || !self.has_port(candidate, requested) {
+                return None;
+            }
+            known = weight;
+            Some(weight)
+        }))
     }
 
     /// Reports whether the candidate or one of its pods has a requested port.
@@ -367,7 +384,7 @@ impl<'a> ServiceView<'a> {
         }
     }
 
-    /// Makes the random choices for an SRV answer: whether load puts other clusters first, and which records to omit.
+    /// Makes the random choices for an SRV answer: the order of the addresses, and which records to omit.
     ///
     /// `size` returns the octets of one target's record. `space` is the free space in the message; records that exceed it
     /// are omitted. `space` is `None` if the client should get a truncated response (TC bit) instead.
@@ -380,9 +397,6 @@ impl<'a> ServiceView<'a> {
         random: &mut Random,
         affinity: Option<u64>,
     ) {
-        scratch.swap_bands_by_load(random, |candidate| {
-            targets.selection.includes(&candidate.state) && !self.is_starting(candidate)
-        });
         scratch.draw_address_order(random, affinity);
 
         let mut count = 0;

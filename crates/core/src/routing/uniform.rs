@@ -18,7 +18,6 @@ use super::order::draw_weighted;
 use super::targets::{PRIORITY_STEP, WeightScale};
 use super::{ServiceView, SrvNumbers, TargetName};
 use crate::dns::wire::record::{A_RECORD, ARecordHeader, swap_addresses};
-use crate::load::Shedding;
 use crate::location::DistanceRank;
 use crate::model::ClusterId;
 use crate::random::{Draws, Random, SmallDraws};
@@ -29,13 +28,6 @@ use crate::table::{AnswerLimits, ClusterState, PinnedTable, ServiceEntry, Zone};
 const _: () = assert!(MAX_UNIFORM_CANDIDATES <= 12);
 
 impl ServiceView<'_> {
-    /// Reports whether clusters can be ranked by distance alone. This requires that no cluster sheds load, for this service
-    /// or as a whole. No cluster may be unresponsive or have lost most of its services either.
-    #[inline(always)]
-    fn ignores_load(&self) -> bool {
-        !self.entry.has_states() && self.unimpaired
-    }
-
     /// Fills `ranked` with the address that this client gets for each cluster, in stored order. Returns the filled part.
     #[inline(always)]
     fn candidate_addresses<'i>(
@@ -57,70 +49,24 @@ impl ServiceView<'_> {
         ranked
     }
 
-    /// Sorts the clusters of a uniform service (equal weights and ports, one address each) by distance and load.
+    /// Sorts the clusters of a uniform service (equal weights and ports, one address each) by preference.
     ///
-    /// `ranked` and `loads` are empty buffers that hold the result. Unready clusters are left out, unless all are.
+    /// `ranked` is an empty buffer that holds the result. Unready clusters are left out, unless all are.
     #[inline(always)]
-    pub fn rank_uniform<'i>(
-        &'i self,
-        ranked: &'i mut [RankedAddress; MAX_UNIFORM_CANDIDATES],
-        loads: &'i mut CandidateLoads,
-        random: &mut Random,
-    ) -> UniformRanking<'i> {
-        let ranked = self.candidate_addresses(ranked);
-        if self.ignores_load() {
-            sort(ranked);
-            return UniformRanking {
-                view: self,
-                first_band: band_length(ranked, 0),
-                ranked,
-                loads,
-                ignores_load: true,
-            };
-        }
-
-        let depends_on_load = self.apply_load(ranked, loads);
-        let ranked = if self.entry.has_unready() { keep_ready(self.entry, ranked) } else { ranked };
-        let ranked = if self.unimpaired { ranked } else { keep_undrained(self.entry, self.cluster_states, ranked) };
-        sort(ranked);
-        let first_band = band_length(ranked, 0);
-        let first_band = if depends_on_load && first_band < ranked.len() {
-            swap_bands_by_load(ranked, first_band, loads, random)
-        } else {
-            first_band
-        };
-        // An entry also has states if its clusters only differ in readiness. The ready ones then have equal weights.
-        let ignores_load = self.unimpaired && !depends_on_load;
-        UniformRanking { view: self, ranked, loads, first_band, ignores_load }
-    }
-
-    /// Prepares `ranked` for sorting: marks the addresses of overloaded and of unresponsive clusters, so that they sort
-    /// later. Stores in `loads` how much load each cluster sheds. Returns false if no cluster sheds load or all are
-    /// overloaded; load is then ignored.
-    #[inline(always)]
-    fn apply_load(&self, ranked: &mut [RankedAddress], loads: &mut CandidateLoads) -> bool {
-        let mut any_bits = 0;
-        let mut common_bits = Shedding::OVERLOADED;
-        for (n, load) in self.entry.compact_loads().enumerate() {
-            loads.0[n] = load;
-            any_bits |= load;
-            common_bits &= load;
-        }
+    pub fn rank_uniform<'i>(&'i self, ranked: &'i mut [RankedAddress; MAX_UNIFORM_CANDIDATES]) -> UniformRanking<'i> {
+        let mut ranked = self.candidate_addresses(ranked);
         if !self.unimpaired {
             cold_path();
-            (any_bits, common_bits) = apply_impairments(self.entry, self.cluster_states, ranked, loads);
+            mark_impairments(self.entry, self.cluster_states, ranked);
         }
-        // Load is ignored if no candidate has any, or if all are overloaded.
-        if any_bits == 0 || common_bits != 0 {
-            *loads = CandidateLoads::default();
-            return false;
+        if self.entry.has_states() {
+            ranked = keep_ready(self.entry, ranked);
         }
-        if any_bits & Shedding::OVERLOADED != 0 {
-            for (address, load) in ranked.iter_mut().zip(loads.0) {
-                *address = if load & Shedding::OVERLOADED == 0 { *address } else { address.overloaded() };
-            }
+        if !self.unimpaired {
+            ranked = keep_undrained(self.entry, self.cluster_states, ranked);
         }
-        true
+        sort(ranked);
+        UniformRanking { view: self, first_band: band_length(ranked, 0), ranked }
     }
 }
 
@@ -129,23 +75,21 @@ impl ServiceView<'_> {
 pub struct UniformRanking<'a> {
     view: &'a ServiceView<'a>,
     ranked: &'a mut [RankedAddress],
-    loads: &'a CandidateLoads,
     /// Number of clusters at the start of `ranked` that form the most preferred group.
     first_band: usize,
-    ignores_load: bool,
 }
 
 impl<'a> UniformRanking<'a> {
     /// Returns the answer's addresses in order. With the same `random`, [`ServiceView::draw_addresses`] returns the same.
     #[inline(always)]
     pub fn draw_addresses(self, random: &mut Random) -> &'a [RankedAddress] {
-        let UniformRanking { view, ranked, loads, first_band, ignores_load } = self;
+        let UniformRanking { view, ranked, first_band } = self;
         let count = ranked.len().min(view.limits.address_limit(first_band, None));
         if has_ties(ranked) {
-            if ignores_load {
+            if view.unimpaired {
                 shuffle_bands(ranked, first_band, count, random);
             } else {
-                shuffle_groups(ranked, count, loads, view.entry, random);
+                shuffle_groups(ranked, count, random);
             }
         }
         &ranked[..count]
@@ -153,8 +97,8 @@ impl<'a> UniformRanking<'a> {
 
     #[inline(always)]
     pub fn targets(self, port: u16) -> UniformTargets<'a> {
-        let UniformRanking { view, ranked, loads, ignores_load, .. } = self;
-        UniformTargets { entry: view.entry, cluster_states: view.cluster_states, ranked, loads, ignores_load, port }
+        let UniformRanking { view, ranked, .. } = self;
+        UniformTargets { entry: view.entry, cluster_states: view.cluster_states, ranked, port }
     }
 }
 
@@ -164,8 +108,6 @@ pub struct UniformTargets<'a> {
     entry: ServiceEntry<'a>,
     cluster_states: &'a [ClusterState],
     ranked: &'a [RankedAddress],
-    loads: &'a CandidateLoads,
-    ignores_load: bool,
     port: u16,
 }
 
@@ -184,28 +126,19 @@ impl<'a> UniformTargets<'a> {
     /// Calls `visit` with each SRV target and its priority, weight and port, like [`ServiceView::for_each_target`].
     #[inline(always)]
     pub fn for_each(&self, mut visit: impl FnMut(TargetName<'a>, SrvNumbers)) {
-        let ranked = self.ranked;
-        let loads = self.loads;
-        let full_weight = self.entry.uniform_weight();
-        // Without load, all weights are equal.
-        let distinct = if self.ignores_load { &ranked[..1] } else { ranked };
-        let scale = WeightScale::new(distinct.iter().map(|address| loads.target_weight(full_weight, *address)));
-        let common = self.ignores_load.then(|| scale.apply(loads.target_weight(full_weight, ranked[0])));
-
         let mut priority = 0;
-        let mut band = ranked[0].band();
+        let mut band = self.ranked[0].band();
         for (name, address) in self.addresses() {
             if address.band() != band {
                 priority += PRIORITY_STEP;
                 band = address.band();
             }
-            let weight = common.unwrap_or_else(|| scale.apply(loads.target_weight(full_weight, address)));
-            visit(name, [priority + address.penalty(), weight, self.port]);
+            visit(name, [priority + address.penalty(), WeightScale::UNIT as u16, self.port]);
         }
     }
 }
 
-/// Addresses of a service whose clusters are all ready, equally weighted and equally near to the client, and shed no load
+/// Addresses of a service whose clusters are all ready, equally weighted and equally near to the client
 /// (see [`ServiceEntry::is_uniform`]). An answer only has to shuffle them.
 ///
 /// This is the usual case for external clients whose location is unknown. Ranking would cost 230 more instructions.
@@ -227,7 +160,7 @@ impl<'a> EqualCandidates<'a> {
         if table.depends_on_location() || !table.is_unimpaired() {
             return None;
         }
-        if !entry.is_uniform_without_load() {
+        if !entry.is_uniform_and_ready() {
             if !entry.has_share_entries() || zone.has_hosts() {
                 return None;
             }
@@ -272,9 +205,7 @@ impl<'a> ServiceEntry<'a> {
         }
         // An entry without states has only ready clusters.
         let readiness = self.compact_readiness().map(|(serves_all, _)| serves_all).chain(std::iter::repeat(true));
-        states
-            .zip(readiness)
-            .any(|(state, ready)| ready && !state.is_drained() && !state.is_mass_unready() && state.drain_share() == 0)
+        states.zip(readiness).any(|(state, ready)| ready && !state.is_drained() && !state.is_mass_unready())
     }
 
     /// Draws the entry of one cluster for an external client, if this entry [has them](ServiceEntry::has_share_entries). With
@@ -320,57 +251,18 @@ fn keep_undrained<'i>(
     if count == 0 { ranked } else { &mut ranked[..count] }
 }
 
-/// Adds the load of each whole cluster to `loads`, and marks the addresses of unresponsive clusters in `ranked`.
-///
-/// Returns two summaries of `loads`. The first is 0 if no cluster sheds load. The second is 0 unless all are overloaded.
+/// Marks the addresses of the clusters that are unresponsive, or in which most services became unready at once.
 #[inline(never)]
-fn apply_impairments(
-    entry: ServiceEntry<'_>,
-    cluster_states: &[ClusterState],
-    ranked: &mut [RankedAddress],
-    loads: &mut CandidateLoads,
-) -> (u16, u16) {
-    let mut any_bits = 0;
-    let mut common_bits = Shedding::OVERLOADED;
-    for ((address, load), (cluster, _)) in ranked.iter_mut().zip(&mut loads.0).zip(entry.uniform_candidates()) {
-        let cluster_state = &cluster_states[cluster.index()];
-        *load = Shedding::from_bits(*load).combine(cluster_state.shedding()).to_bits();
-        if cluster_state.is_unresponsive() {
+fn mark_impairments(entry: ServiceEntry<'_>, cluster_states: &[ClusterState], ranked: &mut [RankedAddress]) {
+    let states = entry.uniform_candidates().map(|(cluster, _)| &cluster_states[cluster.index()]);
+    let are_all_held = states.clone().all(ClusterState::is_mass_unready);
+    for (address, state) in ranked.iter_mut().zip(states) {
+        if state.is_unresponsive() {
             *address = address.unresponsive();
         }
-        any_bits |= *load;
-        common_bits &= *load;
-    }
-    (any_bits, common_bits)
-}
-
-/// Sheds load: randomly swaps the best group of equally preferred clusters with the second best. The probability is the
-/// fraction of answers that the best group has to give away. Returns the size of the group that is first afterwards.
-#[inline(always)]
-fn swap_bands_by_load(
-    ranked: &mut [RankedAddress],
-    first_band: usize,
-    loads: &CandidateLoads,
-    random: &mut Random,
-) -> usize {
-    let mut fraction = loads.fraction(ranked[0]);
-    for address in &ranked[1..first_band] {
-        fraction = fraction.min(loads.fraction(*address));
-    }
-    let swap = random.below(255) < u32::from(fraction);
-    let next = band_length(ranked, first_band);
-    if (first_band, next) == (1, 1) {
-        // A branch on the random result would often be mispredicted.
-        let first = ranked[0];
-        let second = ranked[1];
-        ranked[usize::from(swap)] = first;
-        ranked[usize::from(!swap)] = second;
-        1
-    } else if swap {
-        ranked[..first_band + next].rotate_left(first_band);
-        next
-    } else {
-        first_band
+        if state.is_mass_unready() && !are_all_held {
+            *address = address.held();
+        }
     }
 }
 
@@ -385,8 +277,8 @@ fn has_ties(ranked: &[RankedAddress]) -> bool {
     false
 }
 
-/// Shuffles each band (group of equally preferred clusters) until the first `count` addresses are chosen. It ignores
-/// weights, so no cluster may shed load. `first_band` is the length of the first band.
+/// Shuffles each band (group of equally preferred clusters) until the first `count` addresses are chosen. No cluster
+/// may be unresponsive. `first_band` is the length of the first band.
 #[inline(always)]
 fn shuffle_bands(ranked: &mut [RankedAddress], first_band: usize, count: usize, random: &mut Random) {
     let mut draws = SmallDraws::new(random);
@@ -407,87 +299,24 @@ fn shuffle_bands(ranked: &mut [RankedAddress], first_band: usize, count: usize, 
     }
 }
 
-/// Randomly orders the first `count` addresses within their groups of equal preference. Loaded clusters lead less often.
+/// Randomly orders the first `count` addresses within their groups of equal preference. Unlike bands, these groups separate
+/// the unresponsive clusters from the others.
 #[inline(never)]
-fn shuffle_groups(
-    ranked: &mut [RankedAddress],
-    count: usize,
-    loads: &CandidateLoads,
-    entry: ServiceEntry<'_>,
-    random: &mut Random,
-) {
-    let full_weight = entry.uniform_weight();
+fn shuffle_groups(ranked: &mut [RankedAddress], count: usize, random: &mut Random) {
     let mut draws = Draws::new(random);
     let mut n = 0;
     while n < count {
         let group = group_length(ranked, n);
-        if group > 1 {
-            shuffle_group(&mut ranked[n..n + group], count - n, loads, full_weight, &mut draws);
-        }
+        shuffle_group(&mut ranked[n..n + group], count - n, &mut draws);
         n += group;
     }
 }
 
-/// Moves a weighted random choice of `count` addresses to the front of one group of equally preferred addresses.
+/// Moves a random choice of `count` addresses to the front of one group of equally preferred addresses.
 #[inline(always)]
-fn shuffle_group(
-    group: &mut [RankedAddress],
-    count: usize,
-    loads: &CandidateLoads,
-    full_weight: u32,
-    draws: &mut Draws<'_>,
-) {
-    let mut weights = [0; MAX_UNIFORM_CANDIDATES];
-    let weights = &mut weights[..group.len()];
-    for (weight, address) in weights.iter_mut().zip(&*group) {
-        *weight = loads.scale_weight(full_weight, *address);
-    }
-    let even = weights.iter().all(|weight| *weight == weights[0]);
-    let mut total: u32 = weights.iter().sum();
+fn shuffle_group(group: &mut [RankedAddress], count: usize, draws: &mut Draws<'_>) {
     // The last address needs no draw.
     for n in 0..count.min(group.len() - 1) {
-        let drawn = if even {
-            draws.below((group.len() - n) as u32) as usize
-        } else {
-            draw_with_total(&weights[n..], total, draws)
-        };
-        group.swap(n, n + drawn);
-        weights.swap(n, n + drawn);
-        total -= weights[n];
-    }
-}
-
-/// Returns a random index into `weights`, with a probability proportional to the weight. `total` is their sum.
-fn draw_with_total(weights: &[u32], total: u32, draws: &mut Draws<'_>) -> usize {
-    let mut ticket = draws.below(total.max(1));
-    for (n, weight) in weights.iter().enumerate() {
-        if ticket < *weight {
-            return n;
-        }
-        ticket -= weight;
-    }
-    0
-}
-
-/// Effect of load on each cluster of a service, as [shedding bits](Shedding::to_bits), in the clusters' stored order.
-#[derive(Clone, Copy, Default)]
-pub struct CandidateLoads([u16; MAX_UNIFORM_CANDIDATES]);
-
-impl CandidateLoads {
-    /// Returns `weight`, reduced by the fraction of answers that the cluster of `address` sheds because of its load.
-    #[inline(always)]
-    fn scale_weight(&self, weight: u32, address: RankedAddress) -> u32 {
-        Shedding::from_bits(self.0[address.index()]).scale_weight(weight)
-    }
-
-    /// Returns the [reduced weight](CandidateLoads::scale_weight) for a [`WeightScale`], which needs at least 1.
-    #[inline(always)]
-    fn target_weight(&self, weight: u32, address: RankedAddress) -> u32 {
-        self.scale_weight(weight, address).max(1)
-    }
-
-    #[inline(always)]
-    fn fraction(&self, address: RankedAddress) -> u8 {
-        self.0[address.index()] as u8
+        group.swap(n, n + draws.below((group.len() - n) as u32) as usize);
     }
 }

@@ -4,12 +4,13 @@ use std::hint::cold_path;
 
 use super::candidate::{SUSPECT_PENALTY, UNRESPONSIVE_PENALTY};
 use super::group::keep_active_group;
+use super::moves::LoadedCandidate;
 use super::order::{AddressOrder, WeightedAddress};
 use super::selection::CandidateSummary;
 use super::{Band, Omission, Selection, VisibleCandidate};
 use crate::defects::defect;
 use crate::dns::wire::record::max_rrset_addresses;
-use crate::load::Shedding;
+use crate::load::LoadShares;
 use crate::location::{DistanceRank, Proximity, Selectors};
 use crate::model::ClusterId;
 use crate::random::Random;
@@ -28,7 +29,7 @@ pub struct ServiceView<'a> {
     table: &'a PinnedTable<'a>,
     /// State of each cluster, indexed by `ClusterId`.
     pub cluster_states: &'a [ClusterState],
-    /// True if no cluster sheds load, is drained or unresponsive, or lost most of its services.
+    /// True if no cluster moves clients by a ClusterLoad, is drained or unresponsive, or lost most of its services.
     pub unimpaired: bool,
     pub families: FamilyRule,
     /// TTL of the service's records in seconds.
@@ -94,7 +95,7 @@ impl<'a> ServiceView<'a> {
     /// Fills `scratch` with the candidates: the service's clusters that are visible to this client. Returns false if there
     /// are none, which means that the service does not exist.
     ///
-    /// `draw` returns a random number below 255. It is only called if a gradual drain moves clients to the next group.
+    /// `draw` returns a random number below 255. It is only called during a gradual drain.
     pub fn gather(&self, scratch: &mut Scratch, draw: impl FnOnce() -> u8) -> bool {
         self.gather_with(scratch, draw, |_, _| {})
     }
@@ -110,12 +111,14 @@ impl<'a> ServiceView<'a> {
     ) -> bool {
         let candidates = &mut scratch.candidates;
         candidates.clear();
+        scratch.loaded.clear();
         let mut summary = CandidateSummary::default();
         let mut has_pods = false;
         let mut has_several_addresses = false;
         let mut max_penalty = 0;
         let mut has_aliases = false;
-        let mut is_loaded = false;
+        let mut has_held = false;
+        let mut has_gradual_drain = false;
         let mut has_import = false;
         for mut candidate in self.entry.candidates_for(self.selectors) {
             let cluster = candidate.cluster();
@@ -125,7 +128,7 @@ impl<'a> ServiceView<'a> {
             }
 
             // Add the state of the whole cluster, which the entry does not have.
-            let mut shedding = candidate.shedding();
+            let mut cluster_load = LoadShares::default();
             let mut unresponsive = false;
             let mut is_held = false;
             let mut drain_share = 0;
@@ -140,7 +143,7 @@ impl<'a> ServiceView<'a> {
                 if self.table.is_assumed_failed(&cluster_state.name) {
                     candidate = candidate.failed();
                 }
-                shedding = shedding.combine(cluster_state.shedding());
+                cluster_load = cluster_state.load_shares();
                 unresponsive = cluster_state.is_unresponsive();
                 is_held = cluster_state.is_mass_unready();
                 drain_share = cluster_state.drain_share();
@@ -154,7 +157,7 @@ impl<'a> ServiceView<'a> {
             report(candidate, Ok(candidates.len()));
 
             max_penalty |= u8::from(unresponsive) * UNRESPONSIVE_PENALTY;
-            let mut visible = VisibleCandidate::new(self.entry, candidate, proximity, shedding, unresponsive, is_held);
+            let mut visible = VisibleCandidate::new(self.entry, candidate, proximity, unresponsive, is_held);
             visible.drain_share = visible.drain_share.max(drain_share);
             summary.add(&visible.state);
             has_several_addresses |= visible.has_several_addresses();
@@ -164,22 +167,39 @@ impl<'a> ServiceView<'a> {
                 max_penalty |= u8::from(visible.suspect != [0; 2]) * SUSPECT_PENALTY;
                 has_aliases |= visible.aliases.is_some();
             }
-            is_loaded |= shedding != Shedding::default();
+            if candidate.load_shares().has_effect() || cluster_load.has_effect() {
+                cold_path();
+                let index = candidates.len();
+                scratch.loaded.push(LoadedCandidate::new(
+                    index,
+                    candidate.load_shares(),
+                    cluster_load,
+                    candidate.weight_percent(),
+                ));
+            }
+            has_held |= is_held;
+            has_gradual_drain |= visible.drain_share > 0;
             candidates.push(visible);
             has_import = visible.has(flag::IMPORT);
         }
 
+        if has_gradual_drain {
+            apply_gradual_drains(candidates, draw());
+        }
         scratch.has_shares = false;
         scratch.has_only_unlisted = false;
         if self.entry.has_groups() {
-            let has_active_group = keep_active_group(candidates, draw);
+            let has_active_group = keep_active_group(candidates);
             scratch.has_only_unlisted = !has_active_group || self.awaits_other_clusters();
             scratch.has_shares = apply_shares(candidates);
-            (summary, is_loaded, has_several_addresses, has_aliases) = summarize_group(candidates);
+            if scratch.has_shares && !scratch.loaded.is_empty() {
+                ignore_autoscalers(&mut scratch.loaded);
+            }
+            (summary, has_several_addresses, has_aliases) = summarize_group(candidates);
             has_aliases &= !scratch.has_only_unlisted;
         }
-        if is_loaded {
-            apply_shedding(candidates, &mut summary);
+        if has_held {
+            move_held_last(candidates, self.cluster_states, &mut summary);
         }
         if max_penalty & SUSPECT_PENALTY != 0 {
             move_suspects_last(candidates, &mut summary);
@@ -189,6 +209,7 @@ impl<'a> ServiceView<'a> {
         }
 
         scratch.is_simple = !self.entry.shares_addresses() && !has_pods && !has_several_addresses && max_penalty == 0;
+        scratch.has_moves = has_gradual_drain || !scratch.loaded.is_empty();
         scratch.summary = summary;
         scratch.max_penalty = max_penalty;
         scratch.has_several_addresses = has_several_addresses;
@@ -268,20 +289,33 @@ fn invisibility(candidate: CandidateEntry, has_import: bool) -> Omission {
     }
 }
 
-/// Returns the summary of the active group, and whether one of its clusters sheds load, has several addresses of a family,
-/// and has aliases.
-fn summarize_group(candidates: &[VisibleCandidate]) -> (CandidateSummary, bool, bool, bool) {
+/// Returns the summary of the active group, and whether one of its clusters has several addresses of a family, and has aliases.
+fn summarize_group(candidates: &[VisibleCandidate]) -> (CandidateSummary, bool, bool) {
     let mut summary = CandidateSummary::default();
-    let mut is_loaded = false;
     let mut has_several_addresses = false;
     let mut has_aliases = false;
     for candidate in candidates.iter().filter(|candidate| candidate.state.has_address()) {
         summary.add(&candidate.state);
-        is_loaded |= candidate.shedding != Shedding::default();
         has_several_addresses |= candidate.has_several_addresses();
         has_aliases |= candidate.aliases.is_some();
     }
-    (summary, is_loaded, has_several_addresses, has_aliases)
+    (summary, has_several_addresses, has_aliases)
+}
+
+/// Marks the clusters whose gradual drain moves this answer away. `ticket` is a random number below 255.
+#[cold]
+fn apply_gradual_drains(candidates: &mut [VisibleCandidate], ticket: u8) {
+    for candidate in candidates {
+        candidate.is_left = candidate.drain_share > ticket;
+    }
+}
+
+/// Removes the effect of autoscalers. Shares are an operator's decision, which only a published load may override.
+#[cold]
+fn ignore_autoscalers(loaded: &mut [LoadedCandidate]) {
+    for candidate in loaded.iter_mut().filter(|candidate| candidate.of_name.is_autoscaled) {
+        candidate.of_name = LoadShares::default();
+    }
 }
 
 /// Makes the clusters with shares equally near, except for the client's own. Returns false if the active group has none.
@@ -290,7 +324,7 @@ fn apply_shares(candidates: &mut [VisibleCandidate]) -> bool {
     for candidate in candidates.iter_mut().filter(|candidate| candidate.state.has_address() && candidate.has_share) {
         has_shares = true;
         if candidate.state.band != Band::OWN_CLUSTER {
-            candidate.state.band = Band::new(DistanceRank::ELSEWHERE, false);
+            candidate.state.band = Band::new(DistanceRank::ELSEWHERE);
             // A lost API server is no reason to take the whole share away.
             candidate.unresponsive = false;
         }
@@ -298,22 +332,16 @@ fn apply_shares(candidates: &mut [VisibleCandidate]) -> bool {
     has_shares
 }
 
-/// Moves traffic away from loaded clusters: lowers their weights, and ranks overloaded ones last. If every cluster that has
-/// an address is overloaded, load is ignored instead.
+/// Ranks the clusters in which most services became unready at once behind all others, if there are others.
 #[cold]
-fn apply_shedding(candidates: &mut [VisibleCandidate], summary: &mut CandidateSummary) {
+fn move_held_last(candidates: &mut [VisibleCandidate], states: &[ClusterState], summary: &mut CandidateSummary) {
     let mut with_address = candidates.iter().filter(|candidate| candidate.state.has_address());
-    if with_address.all(|candidate| candidate.shedding.overloaded) {
-        for candidate in candidates {
-            candidate.shedding = Shedding::default();
-        }
+    if with_address.all(|candidate| states[candidate.cluster.index()].is_mass_unready()) {
         return;
     }
-    for candidate in candidates.iter_mut() {
-        candidate.state.band = candidate.state.band.overloaded(candidate.shedding.overloaded);
-        candidate.weight = candidate.shedding.scale_weight(candidate.weight.into()) as u16;
+    for candidate in candidates.iter_mut().filter(|candidate| states[candidate.cluster.index()].is_mass_unready()) {
+        candidate.state.band = candidate.state.band.held();
     }
-    summary.set_loaded();
     summary.set_bands(candidates.iter().map(|candidate| &candidate.state));
 }
 
@@ -343,6 +371,10 @@ fn move_suspects_last(candidates: &mut [VisibleCandidate], summary: &mut Candida
 pub struct Scratch {
     pub candidates: Vec<VisibleCandidate>,
     pub summary: CandidateSummary,
+    /// True if load or a gradual drain may [move clients](ServiceView::move_clients).
+    pub has_moves: bool,
+    /// Candidates that offer answers because of their load, or that accept such offers.
+    pub(super) loaded: Vec<LoadedCandidate>,
     /// True if one of the service's clusters has aliases, which are host names of load balancers.
     pub has_aliases: bool,
     /// True if the active group has shares, so that an answer has the addresses of only one cluster.
@@ -371,6 +403,8 @@ impl Scratch {
         Scratch {
             candidates: Vec::with_capacity(MAX_CLUSTERS),
             summary: CandidateSummary::default(),
+            has_moves: false,
+            loaded: Vec::with_capacity(MAX_CLUSTERS),
             is_simple: false,
             max_penalty: 0,
             has_aliases: false,
@@ -392,39 +426,6 @@ impl Scratch {
             _ => AddressOrder::UNCHANGED,
         };
     }
-
-    /// Puts the second-best band (group of equally preferred clusters) first in a fraction of the answers if the best band
-    /// sheds load. `includes` reports whether a cluster is in the answer.
-    ///
-    /// The fraction is the lowest that any cluster of the best band sheds, so a cluster without load does not lose clients.
-    /// Load never moves clients to a cluster that no probe reaches.
-    #[inline]
-    pub fn swap_bands_by_load(&mut self, random: &mut Random, includes: impl Fn(&VisibleCandidate) -> bool) {
-        if !self.summary.is_loaded() {
-            return;
-        }
-        let Scratch { candidates, summary, .. } = self;
-        let mut bands = summary.bands().filter(|band| reachable_in_band(candidates, *band, &includes).next().is_some());
-        let Some(best) = bands.next() else { return };
-        let Some(next) = bands.next() else { return };
-        let fractions = reachable_in_band(candidates, best, &includes).map(|candidate| candidate.shedding.fraction);
-        let fraction = fractions.min().unwrap_or(0);
-        if random.below(255) < u32::from(fraction) {
-            summary.swap_bands(best, next);
-        }
-    }
-}
-
-/// Returns the clusters of `band` that `includes` accepts and that are not suspect.
-#[inline]
-fn reachable_in_band<'s>(
-    candidates: &'s [VisibleCandidate],
-    band: Band,
-    includes: &impl Fn(&VisibleCandidate) -> bool,
-) -> impl Iterator<Item = &'s VisibleCandidate> {
-    candidates
-        .iter()
-        .filter(move |candidate| candidate.state.band == band && includes(candidate) && !candidate.is_suspect())
 }
 
 /// Returns the clusters that belong to `band` (a group of equally preferred clusters) and that `selection` includes.

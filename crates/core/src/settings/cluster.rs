@@ -39,6 +39,8 @@ pub struct ClusterConfig {
     pub mcs: bool,
     /// True if this cluster's routes, Gateways, Ingresses and all Services are read. Zones that serve host names need them.
     pub hosts: bool,
+    /// True if this cluster's HorizontalPodAutoscalers are read, because their loads apply to a zone.
+    pub autoscalers: bool,
     /// True if this instance serves the cluster to its peers.
     pub is_shared: bool,
 }
@@ -112,6 +114,7 @@ impl ClusterConfig {
             acme: None,
             mcs: false,
             hosts: false,
+            autoscalers: true,
             is_shared: false,
         }
     }

@@ -82,6 +82,7 @@ impl ClusterSecrets {
             directive_namespace: None,
             mcs: false,
             hosts: false,
+            autoscalers: true,
             listed: false,
         }
     }

@@ -323,10 +323,12 @@ impl Config {
         let directive_namespace = has_directives.then(|| namespace.clone());
         let has_mcs = zones.iter().any(|zone| zone.schema == Schema::Mcs);
         let has_hosts = zones.iter().any(|zone| zone.schema == Schema::Hosts);
+        let has_autoscalers = zones.iter().any(|zone| zone.autoscalers && zone.schema.has_services());
         for cluster in &mut clusters {
             cluster.directive_namespace = directive_namespace.clone();
             cluster.mcs = has_mcs;
             cluster.hosts = has_hosts;
+            cluster.autoscalers = has_autoscalers;
             cluster.is_shared = peers.serving.as_ref().is_some_and(|serving| serving.identity.cluster == cluster.name);
             if let Some(acme) = &acme
                 && cluster.can_store_challenges()
@@ -339,6 +341,7 @@ impl Config {
             secrets.directive_namespace = directive_namespace;
             secrets.mcs = has_mcs;
             secrets.hosts = has_hosts;
+            secrets.autoscalers = has_autoscalers;
         }
 
         let listeners = Listeners::read(&at.key("listeners"), &names, pod_cluster.is_some());

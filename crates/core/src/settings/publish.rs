@@ -52,7 +52,8 @@ impl PublishConfig {
 }
 
 impl Config {
-    /// Turns the configuration into that of `signpost publish`, which has no listeners and publishes no aliases.
+    /// Turns the configuration into that of `signpost publish`, which has no listeners, publishes no aliases, and reads no
+    /// autoscalers.
     pub fn for_publishing(mut self) -> Config {
         self.is_publishing = true;
         self.listeners = Vec::new();
@@ -62,6 +63,10 @@ impl Config {
         for cluster in &mut self.clusters {
             cluster.acme = None;
             cluster.is_shared = false;
+            cluster.autoscalers = false;
+        }
+        if let Some(secrets) = &mut self.cluster_secrets {
+            secrets.autoscalers = false;
         }
         for zone in &mut self.zones {
             zone.load_balancer_names = BalancerNameMode::Addresses;

@@ -25,6 +25,7 @@ pub struct ClusterSecrets {
     pub directive_namespace: Option<Label>,
     pub mcs: bool,
     pub hosts: bool,
+    pub autoscalers: bool,
     /// True if the Secrets were listed since this process started. Before that, unknown clusters may exist.
     pub listed: bool,
 }
@@ -83,6 +84,7 @@ impl ClusterSecrets {
             directive_namespace: None,
             mcs: false,
             hosts: false,
+            autoscalers: true,
             listed: false,
         };
         at.key("cluster")
@@ -136,6 +138,7 @@ impl ClusterSecrets {
             acme: None,
             mcs: self.mcs,
             hosts: self.hosts,
+            autoscalers: self.autoscalers,
             is_shared: false,
         }
     }
@@ -189,6 +192,7 @@ mod tests {
             directive_namespace: Some(Label::parse("signpost").unwrap()),
             mcs: true,
             hosts: false,
+            autoscalers: true,
             listed: true,
         });
         config

@@ -68,6 +68,8 @@ pub struct ZoneConfig {
     pub probe: Option<ProbeSpec>,
     /// True if HTTPS and SVCB records are generated from Gateway listeners with TLS and from `appProtocol` of Services.
     pub https_records: bool,
+    /// True if the loads of HorizontalPodAutoscalers move the clients of this zone's names.
+    pub autoscalers: bool,
     /// Domain to which ACME challenges are delegated: `_acme-challenge.NAME` is an alias of `NAME.DOMAIN`.
     pub acme_challenges: Option<Name>,
     /// True if a key of the section `acme` may store challenges in this zone. `Config::read` sets it.
@@ -296,6 +298,7 @@ impl ZoneConfig {
             ingress_classes: read_classes(&at.key("ingressClasses")),
             gateway_classes: read_classes(&at.key("gatewayClasses")),
             probe: at.key("probe").parse(route_probe),
+            autoscalers: at.key("autoscalers").flag().unwrap_or(true),
             https_records: at.key("httpsRecords").flag().unwrap_or(true) && schema.has_services(),
             acme_challenges: at.key("acmeChallenges").parse(|text| acme_domain(text, &name)),
             accepts_updates: false,

@@ -118,7 +118,7 @@ impl Census {
         }
     }
 
-    pub(super) fn standings(&self, entry: ServiceEntry<'_>) -> NameStandings {
+    pub(crate) fn standings(&self, entry: ServiceEntry<'_>) -> NameStandings {
         let mut name = StoredName::default();
         let mut standings = NameStandings::default();
         name.read(Some(entry));

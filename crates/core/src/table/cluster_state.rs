@@ -1,13 +1,13 @@
 //! States of whole clusters. They are stored outside the entries, so that a change needs a single write.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use arc_swap::ArcSwap;
 
 use super::entry::{CandidateEntry, ServiceEntry, flag};
 use super::map;
 use crate::dns::names::NameLabels;
-use crate::load::Shedding;
+use crate::load::LoadShares;
 use crate::model::{Label, ServiceKey};
 use crate::settings::{ClusterConfig, Namespaces};
 
@@ -19,28 +19,36 @@ pub(crate) struct ClusterState {
     pub(super) synced: AtomicBool,
     pub(super) from_snapshot: AtomicBool,
     pub(super) namespaces: Namespaces,
-    /// Conditions that affect all services of the cluster: the bits of its [`Shedding`], [`UNRESPONSIVE`], [`MASS_UNREADY`],
-    /// [`MASS_LOSS`], [`DRAINED`] and [`SHORT_TTL`]. 0 in normal operation.
-    pub(super) impairments: AtomicU16,
-    /// Part of the shedding that a gradual drain of the whole cluster causes, in 255ths.
-    pub(super) drain_share: AtomicU8,
+    /// Conditions that affect all services of the cluster: [`UNRESPONSIVE`], [`MASS_UNREADY`], [`MASS_LOSS`], [`DRAINED`],
+    /// [`SHORT_TTL`], and the shares [`DRAIN_SHARE`], [`PASSES`] and [`TAKES`]. 0 in normal operation.
+    pub(super) impairments: AtomicU32,
     /// Services that the cluster still has after losing most of them. Only used while [`MASS_LOSS`] is set.
     pub(super) survivors: ArcSwap<SurvivingServices>,
 }
 
 /// Bit of [`ClusterState::impairments`]: the cluster's API server is unresponsive.
-pub(super) const UNRESPONSIVE: u16 = 1 << 9;
+pub(super) const UNRESPONSIVE: u32 = 1;
 /// Bit of [`ClusterState::impairments`]: the cluster lost most of its services, but the answer table still lists some.
-pub(super) const MASS_LOSS: u16 = 1 << 10;
-/// Bit of [`ClusterState::impairments`]: most services of the cluster became unready at once. Like an overloaded
-/// cluster, it is listed behind all others.
-pub(super) const MASS_UNREADY: u16 = 1 << 11;
+pub(super) const MASS_LOSS: u32 = 1 << 1;
+/// Bit of [`ClusterState::impairments`]: most services of the cluster became unready at once. It is listed behind all others.
+pub(super) const MASS_UNREADY: u32 = 1 << 2;
 /// Bit of [`ClusterState::impairments`]: a directive drains the cluster, so its weight counts as 0.
-pub(super) const DRAINED: u16 = 1 << 12;
+pub(super) const DRAINED: u32 = 1 << 3;
 /// Bit of [`ClusterState::impairments`]: a drain will start soon or is gradual, so the cluster's names have the shortest TTL.
-pub(super) const SHORT_TTL: u16 = 1 << 13;
-/// Mask of the bits in [`ClusterState::impairments`] that hold the cluster's load shedding ([`Shedding::to_bits`]).
-pub(super) const SHEDDING: u16 = UNRESPONSIVE - 1;
+pub(super) const SHORT_TTL: u32 = 1 << 4;
+/// Octet of [`ClusterState::impairments`]: the share of answers that a gradual drain has moved away, in 255ths.
+pub(super) const DRAIN_SHARE: u32 = 0xff << 8;
+/// Octet of [`ClusterState::impairments`]: [`LoadShares::passes`] according to the ClusterLoad.
+pub(super) const PASSES: u32 = 0xff << 16;
+/// Octet of [`ClusterState::impairments`]: [`LoadShares::takes`] according to the ClusterLoad.
+pub(super) const TAKES: u32 = 0xff << 24;
+/// Impairments that only the full path applies.
+pub(super) const FOR_FULL_PATH: u32 = MASS_LOSS | SHORT_TTL | DRAIN_SHARE | PASSES;
+
+/// Returns the bits of [`ClusterState::impairments`] that store `share` in one of its octets.
+pub(super) fn share_bits(octet: u32, share: u8) -> u32 {
+    u32::from(share) << octet.trailing_zeros()
+}
 
 impl ClusterState {
     pub(super) fn new(cluster: &ClusterConfig) -> ClusterState {
@@ -50,21 +58,23 @@ impl ClusterState {
             synced: AtomicBool::new(false),
             from_snapshot: AtomicBool::new(false),
             namespaces: cluster.namespaces.clone(),
-            impairments: AtomicU16::new(0),
-            drain_share: AtomicU8::new(0),
+            impairments: AtomicU32::new(0),
             survivors: ArcSwap::default(),
         }
     }
 
-    #[inline]
-    pub fn shedding(&self) -> Shedding {
-        let bits = self.impairments.load(Ordering::Relaxed);
-        let shedding = Shedding::from_bits(bits);
-        Shedding { overloaded: shedding.overloaded | (bits & MASS_UNREADY != 0), ..shedding }
+    /// Returns the shares that follow from the cluster's ClusterLoad.
+    pub fn load_shares(&self) -> LoadShares {
+        LoadShares { passes: self.share(PASSES), takes: self.share(TAKES), is_autoscaled: false }
     }
 
     pub fn drain_share(&self) -> u8 {
-        self.drain_share.load(Ordering::Relaxed)
+        self.share(DRAIN_SHARE)
+    }
+
+    #[inline]
+    fn share(&self, octet: u32) -> u8 {
+        (self.impairments.load(Ordering::Relaxed) >> octet.trailing_zeros()) as u8
     }
 
     pub fn is_drained(&self) -> bool {

@@ -15,17 +15,19 @@ use super::views::{backends_in_view, source_of};
 use super::{AnswerLimits, IngressAddresses, MIN_TTL, ServicePolicy, Zone};
 use crate::dns::names::Name;
 use crate::ladder::{Facts, Probes};
-use crate::load::Shedding;
+use crate::load::{LoadMoves, LoadShares};
 use crate::model::{
     AnnotationOverrides, ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedService, NameProfile, Note,
     Port, Reason, sorted_unique,
 };
-use crate::settings::{self, ClientRule, ClientSelector, ClusterConfig, Config, OrderEntry, TrafficOrder, Visibility};
+use crate::settings::{
+    self, ClientRule, ClientSelector, ClusterConfig, Config, OrderEntry, TrafficOrder, Visibility, ZoneConfig,
+};
 
-/// Load shedding and health of a service: the inputs for its answers that do not come from Kubernetes objects.
+/// Load and health of a service: the inputs for its answers that do not come from Kubernetes objects.
 pub struct RuntimeOverrides<'a> {
-    /// Load shedding of the service in each cluster.
-    pub shedding: &'a dyn Fn(ClusterId) -> Shedding,
+    /// Shares with which load moves clients between the clusters.
+    pub moves: &'a LoadMoves,
     /// Results of the probes of each external address of a backend.
     pub probes: &'a ProbeLookup<'a>,
     /// True for a cluster that waits to return after a failure (`returnAfter`).
@@ -35,9 +37,9 @@ pub struct RuntimeOverrides<'a> {
 }
 
 impl RuntimeOverrides<'_> {
-    /// Overrides without load shedding, with all addresses up.
+    /// Overrides without load, with all addresses up.
     pub const NONE: RuntimeOverrides<'static> = RuntimeOverrides {
-        shedding: &|_| Shedding { fraction: 0, overloaded: false },
+        moves: LoadMoves::NONE,
         probes: &|_, _| Probes::default(),
         is_waiting: &|_| false,
         profile: None,
@@ -75,6 +77,8 @@ struct BackendRules<'a> {
     order: Option<&'a TrafficOrder>,
     client_rules: &'a [ClientRule],
     overrides: &'a RuntimeOverrides<'a>,
+    /// Part of the moves in `overrides` that applies in this zone.
+    moves: &'a LoadMoves,
     /// Backends of the service before those of one cluster are merged. Probes belong to these.
     backends: &'a [ClusterBackend],
 }
@@ -164,7 +168,7 @@ impl BackendRules<'_> {
 /// Returns the place of a backend in `order`. Its priority splits the group of the order.
 fn place(backend: &ClusterBackend, order: Option<&TrafficOrder>, clusters: &[ClusterConfig]) -> Place {
     const PRIORITIES: u16 = AnnotationOverrides::MAX_PRIORITY as u16 + 1;
-    /// Weight of the share 1. Annotations and load reduce it, so it is as high as 16 bits allow.
+    /// Weight of the share 1. An annotation can reduce it, so it is as high as 16 bits allow.
     const SHARE_UNIT: u16 = u16::MAX / TrafficOrder::MAX_SHARE;
     let cluster = &clusters[backend.cluster.index()];
     let is_fixed = cluster.source.has_addresses();
@@ -244,7 +248,7 @@ impl Compiler {
         if zone.has_deep_names() && zone.is_occluded(&names.name(&[])) {
             return Err(Reason::Occluded { name: names.name(&[]).to_string() });
         }
-        self.encode(service, key, &mut names, &config.zones[zone.config_index], &config.clusters, overrides);
+        self.encode(service, key, &mut names, &config.zones[zone.config_index], config, overrides);
         let shares_addresses = self.shares_addresses();
         Ok(CompiledService {
             entry: self.encoder.end(shares_addresses, names.is_overridden_host()),
@@ -259,9 +263,10 @@ impl Compiler {
         key: NameKey<'_>,
         names: &mut NameChecker<'_>,
         zone: &settings::ZoneConfig,
-        clusters: &[ClusterConfig],
+        config: &Config,
         overrides: &RuntimeOverrides<'_>,
     ) {
+        let clusters = &config.clusters;
         let service_config = zone.services.get(&service.key);
         let order = zone.order_of(&service.key);
         names.check_static(&[]);
@@ -278,8 +283,18 @@ impl Compiler {
         let replacement = service_config.map_or(&[][..], |service_config| &service_config.addresses);
         let client_rules = zone.clients_of(&service.key);
         let backends = &service.backends;
-        let rules =
-            BackendRules { clusters, load_balancer_names, replacement, order, client_rules, overrides, backends };
+        let uses_autoscalers = uses_autoscalers(zone, settings, config);
+        let moves = if uses_autoscalers { overrides.moves } else { &overrides.moves.without_autoscalers() };
+        let rules = BackendRules {
+            clusters,
+            load_balancer_names,
+            replacement,
+            order,
+            client_rules,
+            overrides,
+            moves,
+            backends,
+        };
 
         // The backends are either those selected for each view, or all of the service.
         let selected = rules.select_by_view();
@@ -310,7 +325,8 @@ impl Compiler {
                 other_places: &vec![place; client_rules.len()],
                 drain_share: 0,
                 flags: flag::IMPORT,
-                shedding: Shedding::default(),
+                load: LoadShares::default(),
+                weight_percent: AnnotationOverrides::default().weight_percent(),
                 facts: Facts::default(),
                 suspect_counts: [0; 2],
                 aliases: &[],
@@ -362,7 +378,7 @@ impl Compiler {
         names: &mut NameChecker<'_>,
         totals: &mut RecordTotals,
     ) {
-        let BackendRules { clusters, load_balancer_names, overrides, .. } = *rules;
+        let BackendRules { clusters, load_balancer_names, .. } = *rules;
         let cluster = &clusters[backend.cluster.index()];
         // A maintenance page is not behind the global load balancer.
         let replacement = if cluster.source.has_addresses() { &[] } else { rules.replacement };
@@ -414,7 +430,8 @@ impl Compiler {
             other_places: &other_places,
             drain_share: backend.drain_share,
             flags,
-            shedding: (overrides.shedding)(backend.cluster),
+            load: rules.moves.of(backend.cluster),
+            weight_percent: backend.overrides.weight_percent(),
             facts: judged.facts,
             suspect_counts: judged.suspect_counts,
             aliases: &aliases,
@@ -452,6 +469,13 @@ fn collect_cluster_ips(backend: &ClusterBackend, cluster_ips: &mut Vec<IpAddr>) 
             }
         }
     }
+}
+
+/// Reports whether the loads of autoscalers move the clients of a name with these `settings`.
+pub(crate) fn uses_autoscalers(zone: &ZoneConfig, settings: Option<ServiceSettings>, config: &Config) -> bool {
+    // An autoscaler's load can be harmless, which is no reason to end sessions. DNS providers cannot follow it in time.
+    let is_sticky = settings.is_some_and(|settings| settings.sticky);
+    zone.autoscalers && !is_sticky && !config.is_publishing
 }
 
 /// Returns a service's own answer settings, such as its TTL, or `None` if they equal the defaults of its zone.

@@ -15,7 +15,7 @@
 //! ```text
 //! head         name length (1), kind (1), number of candidates (2), zone (1), labels of `S.N` or of a host name
 //! settings     only with WITH_SETTINGS: TTL (4), limits of external and internal answers (3 each), sticky (1)
-//! candidates   27 octets each: imports first, then ordered by cluster
+//! candidates   29 octets each: imports first, then ordered by cluster
 //! data         for each candidate: new port lists, aliases, addresses, pods
 //! client rules only with CLIENT_RULES, for each entry of `clients`: bit of its selector (1), and a place for each
 //!              candidate; then their number (1)
@@ -24,7 +24,7 @@
 //! candidate     0  cluster (2)
 //!               2  weight (2)
 //!               4  flags (1), see `flag`
-//!               5  share of answers that list other clusters first, in 255ths (1)
+//!               5  share of answers that its load offers to other clusters, in 255ths (1)
 //!               6  number of addresses (1 each): ingress IPv4, ingress IPv6, clusterIP IPv4, clusterIP IPv6
 //!              10  offset of the port list (4)
 //!              14  offset of the addresses (4)
@@ -34,6 +34,8 @@
 //!              23  share of answers that a gradual drain has moved away, in 255ths (1)
 //!              24  routing flags (1), see `routing_flag`
 //!              25  facts for the ladder (2), see `facts.rs`
+//!              27  share of such offers that it accepts, in 255ths (1)
+//!              28  percentage from the annotation `signpost.dev/weight` (1)
 //!
 //! aliases      only with ALIASES: names in wire form, then their total length (2); the addresses follow
 //! addresses    ingress IPv4, clusterIP IPv4, ingress IPv6, clusterIP IPv6
@@ -56,7 +58,7 @@
 //! weight       weight of every candidate (2)
 //! clusters     cluster of each candidate (2)
 //! addresses    ingress IPv4 (4) and clusterIP IPv4 (4) of each candidate
-//! states       only with WITH_STATES, for each candidate: bits of its `Shedding`, UNREADY and INGRESS_DOWN (2)
+//! states       only with WITH_STATES, for each candidate: UNREADY and INGRESS_DOWN (1)
 //! port list    ports of every candidate
 //! ```
 //!
@@ -84,7 +86,6 @@ use std::net::IpAddr;
 use std::num::NonZero;
 
 pub(crate) use bindings::BindingEntry;
-pub(super) use candidate::RuntimeState;
 pub(crate) use candidate::{CandidateEntry, PerFamily, Place, UNLISTED, flag, routing_flag};
 pub(super) use encoder::{CandidateParts, ClientGroup, Encoder, HostParts, MAX_CANDIDATE_ADDRESSES};
 pub(crate) use gateways::GatewaySpans;
@@ -96,11 +97,11 @@ use super::AnswerLimits;
 use super::map::{entry_name, name_end};
 use crate::dns::names::{names_equal, octets_at, split_first_name};
 use crate::location::{Proximity, Selectors};
-use crate::model::{ClusterId, Protocol};
+use crate::model::{AnnotationOverrides, ClusterId, Protocol};
 use crate::settings::AnswerMode;
 
 /// Encoded length in octets of a candidate (one cluster that has the service), without its addresses and ports.
-const CANDIDATE_OCTETS: usize = 27;
+const CANDIDATE_OCTETS: usize = 29;
 
 // Offsets of fields within the head of an entry.
 const KIND_AT: usize = 1;
@@ -110,7 +111,7 @@ const CANDIDATE_COUNT_AT: usize = 2;
 const CLUSTER_AT: usize = 0;
 const WEIGHT_AT: usize = 2;
 const FLAGS_AT: usize = 4;
-const SHED_SHARE_AT: usize = 5;
+const PASSES_AT: usize = 5;
 const COUNTS_AT: usize = 6;
 const PORTS_AT: usize = 10;
 const ADDRESSES_AT: usize = 14;
@@ -120,6 +121,8 @@ const GROUP_AT: usize = 21;
 const DRAIN_SHARE_AT: usize = 23;
 const ROUTING_FLAGS_AT: usize = 24;
 const FACTS_AT: usize = 25;
+const TAKES_AT: usize = 27;
+const WEIGHT_PERCENT_AT: usize = 28;
 
 /// Maximum number of candidates (clusters) of a uniform service, the common case that is stored in a compact layout.
 pub(crate) const MAX_UNIFORM_CANDIDATES: usize = 8;
@@ -137,15 +140,13 @@ pub(super) const REFERENCE: u8 = NAMESPACE | WITH_GATEWAYS;
 const WITH_SHARE_ENTRIES: u8 = 1 << 2;
 /// Flag in an entry's `kind` octet: the compact layout stores the addresses of gateways.
 const WITH_GATEWAYS: u8 = 1 << 3;
-/// Flag in an entry's `kind` octet: the compact layout stores a state per cluster, because one sheds load or is unready.
+/// Flag in an entry's `kind` octet: the compact layout stores a state for each cluster, because one of them is not ready. Such
+/// clusters are omitted from answers, unless none is ready.
 const WITH_STATES: u8 = 1 << 5;
-/// Flag in an entry's `kind` octet: a cluster of a service in the compact layout is not ready. Unready clusters are omitted
-/// from answers, unless none is ready.
-const WITH_UNREADY: u8 = 1 << 6;
-/// Bit that marks a cluster as not ready in its 16-bit state in the compact layout. The other bits hold its [`Shedding`].
-const UNREADY: u16 = 1 << 15;
+/// Bit in a cluster's state in the compact layout: the cluster is not ready.
+const UNREADY: u8 = 1 << 1;
 /// Bit in the same state: the load balancer does not work, so only the cluster's own clients get the cluster.
-const INGRESS_DOWN: u16 = 1 << 14;
+const INGRESS_DOWN: u8 = 1;
 /// Flag in an entry's `kind` octet: the service has settings, such as a TTL, that differ from those of its zone.
 const WITH_SETTINGS: u8 = 1 << 4;
 /// Flag in an entry's `kind` octet: the clusters are not all in one group, or they have shares.
@@ -230,7 +231,7 @@ impl<'a> ServiceEntry<'a> {
     }
 
     /// Returns the candidates with their places in one of the [orders](ServiceEntry::order_count).
-    pub(super) fn candidates_in_order(self, order: usize) -> impl Iterator<Item = CandidateEntry> + Clone + use<'a> {
+    pub(crate) fn candidates_in_order(self, order: usize) -> impl Iterator<Item = CandidateEntry> + Clone + use<'a> {
         let rule = order.checked_sub(1).and_then(|position| self.client_rules().nth(position));
         self.candidates_with(rule.map_or(&[], |rule| rule[1..].as_chunks().0))
     }
@@ -305,10 +306,11 @@ impl<'a> ServiceEntry<'a> {
     ///
     /// A uniform service has at most [`MAX_UNIFORM_CANDIDATES`] clusters with equal weights and ports. In each, it is
     /// reachable from outside, not headless, and has one IPv4 load balancer address and one IPv4 clusterIP. All
-    /// addresses are different, and none is suspect. Clusters may be down or drained while another one works.
+    /// addresses are different, and none is suspect. Clusters may be down or drained while another one works. Neither
+    /// load nor a gradual drain moves its clients.
     #[inline]
     pub fn is_uniform(self) -> bool {
-        self.0[KIND_AT] & !(WITH_STATES | WITH_UNREADY | WITH_GROUPS) == UNIFORM_SERVICE
+        self.0[KIND_AT] & !(WITH_STATES | WITH_GROUPS) == UNIFORM_SERVICE
     }
 
     /// Reports whether this is a host name whose clusters are like those of a [uniform](ServiceEntry::is_uniform) service,
@@ -328,39 +330,26 @@ impl<'a> ServiceEntry<'a> {
     /// Reports whether the entry has the compact layout. It is used for uniform services and uniform gateways.
     #[inline]
     fn is_compact(self) -> bool {
-        self.0[KIND_AT] & !(WITH_STATES | WITH_UNREADY | WITH_GATEWAYS | WITH_GROUPS) == UNIFORM_SERVICE
+        self.0[KIND_AT] & !(WITH_STATES | WITH_GATEWAYS | WITH_GROUPS) == UNIFORM_SERVICE
+    }
+
+    /// Returns for each cluster in a compact entry whether it can serve all clients, and whether it can serve its own. Yields
+    /// nothing if all are ready.
+    #[inline(always)]
+    pub(crate) fn compact_readiness(self) -> impl Iterator<Item = (bool, bool)> {
+        self.compact_states().iter().map(|&state| (state < INGRESS_DOWN, state < UNREADY))
+    }
+
+    /// Reports whether the service [is uniform](ServiceEntry::is_uniform), and all its clusters are ready.
+    #[inline]
+    pub(crate) fn is_uniform_and_ready(self) -> bool {
+        self.0[KIND_AT] & !WITH_GROUPS == UNIFORM_SERVICE
     }
 
     /// Reports whether the entry has the compact layout, and one of its clusters is unready.
     #[inline]
-    pub(crate) fn has_unready(self) -> bool {
-        self.0[KIND_AT] & WITH_UNREADY != 0
-    }
-
-    /// Returns for each cluster in a compact entry whether it can serve all clients, and whether it can serve its own. Yields
-    /// nothing if all are ready and none sheds load.
-    #[inline(always)]
-    pub(crate) fn compact_readiness(self) -> impl Iterator<Item = (bool, bool)> {
-        self.compact_states().map(|bits| (bits < INGRESS_DOWN, bits < UNREADY))
-    }
-
-    /// Reports whether the service is uniform (ready clusters with equal weights and ports) and no cluster sheds its load.
-    #[inline]
-    pub(crate) fn is_uniform_without_load(self) -> bool {
-        self.0[KIND_AT] & !WITH_GROUPS == UNIFORM_SERVICE
-    }
-
-    /// Reports whether a cluster in a compact entry is unready or sheds load.
-    #[inline]
     pub(crate) fn has_states(self) -> bool {
         self.0[KIND_AT] & WITH_STATES != 0
-    }
-
-    /// Returns the weight of each cluster in a compact entry, where all weights are equal. A weight of 0 is returned as 1:
-    /// it means that all clusters are drained, and answers then contain all of them.
-    #[inline]
-    pub(crate) fn uniform_weight(self) -> u32 {
-        u32::from(u16_at(self.0, name_end(self.0)).max(1))
     }
 
     /// Reports whether the clusters in a compact entry have the weight 0.
@@ -368,22 +357,15 @@ impl<'a> ServiceEntry<'a> {
         u16_at(self.0, name_end(self.0)) == 0
     }
 
-    /// Returns the [load shedding bits](Shedding::to_bits) of each cluster in a compact entry. Yields nothing if all
-    /// clusters are ready and none sheds load.
+    /// Returns the state of each cluster in a compact entry, or nothing if all are 0.
     #[inline(always)]
-    pub(crate) fn compact_loads(self) -> impl Iterator<Item = u16> + use<'a> {
-        self.compact_states().map(|bits| bits & !(UNREADY | INGRESS_DOWN))
-    }
-
-    /// Returns the readiness and load shedding bits of each cluster in a compact entry. Yields nothing if all are 0.
-    #[inline(always)]
-    fn compact_states(self) -> impl Iterator<Item = u16> + use<'a> {
+    fn compact_states(self) -> &'a [u8] {
         let at = self.compact_states_at();
         let count = if self.has_states() { self.len().min(MAX_UNIFORM_CANDIDATES) } else { 0 };
-        self.0[at..at + 2 * count].as_chunks().0.iter().map(|&load| u16::from_le_bytes(load))
+        &self.0[at..at + count]
     }
 
-    /// Returns the offset at which a compact entry stores the readiness and load shedding bits of its clusters.
+    /// Returns the offset at which a compact entry stores the states of its clusters.
     #[inline(always)]
     fn compact_states_at(self) -> usize {
         name_end(self.0) + 2 + (2 + 8) * self.len()
@@ -413,7 +395,7 @@ impl<'a> ServiceEntry<'a> {
     /// Returns the ports that all clusters of the service share. The entry must have the compact layout.
     #[inline(always)]
     pub(crate) fn uniform_ports(self) -> PortList<'a> {
-        let each = 2 + 8 + if self.has_states() { 2 } else { 0 };
+        let each = 2 + 8 + usize::from(self.has_states());
         PortList { octets: self.0, offset: name_end(self.0) + 2 + each * self.len() }
     }
 
@@ -490,19 +472,19 @@ impl<'a> ServiceEntry<'a> {
             counts = [ipv4.count as u8, ipv6.count as u8, 0, 0];
             ingress_flags = candidate::ingress_flag::GATEWAY;
         }
-        let RuntimeState { ready, shedding } =
-            RuntimeState::from_bits(self.compact_states().nth(n).unwrap_or_default());
-        let overloaded = if shedding.overloaded { flag::OVERLOADED } else { 0 };
+        let ready = self.compact_states().get(n).is_none_or(|state| state & UNREADY == 0);
 
         let mut fields = [0; CANDIDATE_OCTETS];
         fields[CLUSTER_AT..WEIGHT_AT].copy_from_slice(&self.0[at + 2 + 2 * n..][..2]);
         fields[WEIGHT_AT..FLAGS_AT].copy_from_slice(&self.0[at..at + 2]);
-        fields[FLAGS_AT..COUNTS_AT].copy_from_slice(&[flag::EXPOSED | overloaded, shedding.fraction]);
+        fields[FLAGS_AT] = flag::EXPOSED;
         fields[COUNTS_AT..PORTS_AT].copy_from_slice(&counts);
         fields[PORTS_AT..ADDRESSES_AT].copy_from_slice(&ports.to_le_bytes());
         fields[ADDRESSES_AT..HEALTH_AT].copy_from_slice(&addresses.to_le_bytes());
         fields[HEALTH_AT] = ingress_flags;
-        fields[FACTS_AT..].copy_from_slice(&StoredFacts::NO_FAULT.with_readiness(ready).0.to_le_bytes());
+        fields[FACTS_AT..TAKES_AT].copy_from_slice(&StoredFacts::NO_FAULT.with_readiness(ready).0.to_le_bytes());
+        // The clusters have equal weights, so none is reduced in comparison with the others.
+        fields[WEIGHT_PERCENT_AT] = AnnotationOverrides::MAX_WEIGHT as u8;
         CandidateEntry { fields }
     }
 

@@ -49,6 +49,7 @@ pub use census::{Census, ReplaceableNames, ServingChange};
 pub use challenges::{CHALLENGE_LABEL, ChallengePublisher, Challenges};
 pub(crate) use cluster_state::ClusterState;
 pub use cluster_state::MAX_SURVIVING_SERVICES;
+pub(crate) use compile::uses_autoscalers;
 pub use compile::{RuntimeOverrides, facts_in_order};
 pub use entry::ServiceEntry;
 pub use exports::{is_exported_to, missing_export};
@@ -59,6 +60,7 @@ pub use ingress::IngressAddresses;
 use ipnet::IpNet;
 use map::NameKey;
 pub use negative_soa::NegativeSoa;
+pub(crate) use publisher::owner_name;
 pub use publisher::{ChangedServices, Publisher, Retired};
 pub use reader::{ClientContext, NameHash, PinnedTable, TableReader, ZoneIndex};
 pub use response_limit::{ClientNetwork, LimitExemption, ResponseLimit, ResponseRate};
@@ -107,7 +109,7 @@ pub struct AnswerTable {
     pending_registrations: Option<Namespaces>,
     /// True while the Secrets that register clusters are unread; [`Publisher::ignore_pending_registrations`] ends the wait.
     awaits_registrations: AtomicBool,
-    /// Number of clusters that shed load, are drained or unresponsive, or in which most services are lost or unready.
+    /// Number of clusters that move clients by a ClusterLoad, are drained or unresponsive, or in which most services are lost or unready.
     impaired_clusters: AtomicUsize,
     /// Number of conditions that disable the fast path for answers: one for each cluster whose data is from a snapshot,
     /// that lost most of its services, or whose drain shortens the TTL.

@@ -8,10 +8,10 @@ use arc_swap::ArcSwap;
 
 use super::census::ChangedEntry;
 use super::cluster_state::{
-    DRAINED, MASS_LOSS, MASS_UNREADY, MAX_SURVIVING_SERVICES, SHEDDING, SHORT_TTL, SurvivingServices, UNRESPONSIVE,
+    DRAIN_SHARE, DRAINED, FOR_FULL_PATH, MASS_LOSS, MASS_UNREADY, MAX_SURVIVING_SERVICES, PASSES, SHORT_TTL,
+    SurvivingServices, TAKES, UNRESPONSIVE, share_bits,
 };
 use super::compile::Compiler;
-use super::entry::RuntimeState;
 use super::exports::{Exports, in_zone};
 use super::map::NameKey;
 use super::namespaces::NameWriter;
@@ -25,7 +25,7 @@ use crate::dns::dnssec::Signatures;
 use crate::dns::names::{Name, NameError, write_service_name};
 use crate::dns::zonefile::ZoneData;
 use crate::ladder::{NameStandings, NameState};
-use crate::load::Shedding;
+use crate::load::LoadMoves;
 use crate::model::{ClusterId, FederatedKey, FederatedService, Note, Reason, ServiceKey};
 use crate::settings::{Config, ZoneConfig};
 
@@ -57,7 +57,7 @@ pub struct Publisher {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ChangedServices {
     pub keys: BTreeSet<FederatedKey>,
-    /// True if any service may have changed, for example because a whole cluster sheds load.
+    /// True if any service may have changed, for example because a whole cluster is drained.
     pub all: bool,
 }
 
@@ -150,7 +150,7 @@ impl Publisher {
         self.publish_with(key, service, &RuntimeOverrides::NONE)
     }
 
-    /// Publishes a service like [`publish`](Publisher::publish), with the load shedding and health from `overrides`.
+    /// Publishes a service like [`publish`](Publisher::publish), with the load and health from `overrides`.
     pub fn publish_with(
         &mut self,
         key: &FederatedKey,
@@ -221,25 +221,9 @@ impl Publisher {
         notes
     }
 
-    /// Updates the load shedding of a service in each cluster. [`publish_with`](Publisher::publish_with) is
-    /// slower, and only necessary if other data of the service changed too.
-    pub fn set_service_shedding(&mut self, key: &FederatedKey, shedding: impl Fn(ClusterId) -> Shedding) {
-        self.update_states(key, |cluster, state| state.shedding = shedding(cluster));
-    }
-
-    /// Updates whether `cluster` has a ready endpoint of a service, without rebuilding the service's table entry. Use it
-    /// only if nothing else has changed and the Service is not headless in that cluster.
+    /// Updates whether `cluster` has a ready endpoint of a service in all zones, without rebuilding the service's table entry.
+    /// Use it only if nothing else has changed, and the Service is neither headless in that cluster nor in a candidate set.
     pub fn set_ready(&mut self, key: &FederatedKey, cluster: ClusterId, ready: bool) {
-        self.update_states(key, |id, state| {
-            if id == cluster {
-                state.ready = ready;
-            }
-        });
-    }
-
-    /// Applies `change` to the readiness and load shedding of the service in each cluster, in all zones. The service must
-    /// not be in a candidate set.
-    fn update_states(&mut self, key: &FederatedKey, change: impl Fn(ClusterId, &mut RuntimeState)) {
         self.record_change(key);
         let Publisher { config, table, names, name, entry_buffer, .. } = self;
         for zone in table.zones_of(key, config) {
@@ -250,7 +234,7 @@ impl Publisher {
             let key = zone.key(name);
             let hash = hash_key(&table.hasher, key);
             let Some(entry) = names.map.get(hash, key).and_then(ServiceEntry::new) else { continue };
-            entry.write_with_states(entry_buffer, &change);
+            entry.write_with_readiness(entry_buffer, cluster, ready);
             if *entry_buffer != *entry.octets() {
                 let changed = ChangedEntry { hash, names: 1, old: Some(entry), new: ServiceEntry::new(entry_buffer) };
                 names.census.record(changed, || table.service_key(key));
@@ -294,15 +278,18 @@ impl Publisher {
         }
     }
 
-    /// Updates the load shedding of a whole cluster. This is a single write, whatever the number of services.
-    pub fn set_cluster_shedding(&mut self, cluster: ClusterId, shedding: Shedding) {
-        self.set_impairments(cluster, SHEDDING, shedding.to_bits());
+    /// Sets the shares with which ClusterLoads move the clients of all names. This is a single write for each cluster.
+    pub fn set_cluster_moves(&mut self, moves: &LoadMoves) {
+        for cluster in (0..self.config.clusters.len() as u16).map(ClusterId) {
+            let shares = moves.of(cluster);
+            let bits = share_bits(PASSES, shares.passes) | share_bits(TAKES, shares.takes);
+            self.set_impairments(cluster, PASSES | TAKES, bits);
+        }
     }
 
-    /// Sets the share of the answers that a gradual drain has moved away from a whole cluster, in 255ths. Unlike the rest of
-    /// the [shedding](Publisher::set_cluster_shedding), which must include it, this share can go to the next group.
+    /// Sets the share of the answers that a gradual drain has moved away from a whole cluster, in 255ths.
     pub fn set_cluster_drain_share(&mut self, cluster: ClusterId, share: u8) {
-        self.table.cluster_states[cluster.index()].drain_share.store(share, Ordering::Relaxed);
+        self.set_impairments(cluster, DRAIN_SHARE, share_bits(DRAIN_SHARE, share));
     }
 
     /// Sets whether a whole cluster is drained, and whether its names have the shortest TTL because of a drain. Answers
@@ -311,8 +298,7 @@ impl Publisher {
         if drained != self.table.cluster_states[cluster.index()].is_drained() {
             self.names.update_cluster(&self.table, cluster, |state| state.is_drained = drained);
         }
-        self.count_full_path_reason(self.table.cluster_states[cluster.index()].has_short_ttl(), short_ttl);
-        let bits = (u16::from(drained) * DRAINED) | (u16::from(short_ttl) * SHORT_TTL);
+        let bits = (u32::from(drained) * DRAINED) | (u32::from(short_ttl) * SHORT_TTL);
         self.set_impairments(cluster, DRAINED | SHORT_TTL, bits);
     }
 
@@ -333,16 +319,14 @@ impl Publisher {
     /// This bridges the time after a mass deletion until each service's table entry is rebuilt. `None` ends the hiding.
     pub fn set_surviving_services(&mut self, cluster: ClusterId, survivors: Option<Vec<ServiceKey>>) {
         let cluster_state = &self.table.cluster_states[cluster.index()];
-        let before = cluster_state.has_mass_loss();
-        let now = survivors.is_some();
+        let has_survivors = survivors.is_some();
         if let Some(mut survivors) = survivors {
             debug_assert!(survivors.len() <= MAX_SURVIVING_SERVICES);
             survivors.sort();
             survivors.dedup();
             cluster_state.survivors.store(SurvivingServices(survivors).into());
         }
-        self.set_impairments(cluster, MASS_LOSS, if now { MASS_LOSS } else { 0 });
-        self.count_full_path_reason(before, now);
+        self.set_impairments(cluster, MASS_LOSS, if has_survivors { MASS_LOSS } else { 0 });
     }
 
     /// Keeps a newly published service visible while `set_surviving_services` hides the cluster's other services.
@@ -364,8 +348,8 @@ impl Publisher {
         cluster_state.survivors.store(survivors.into());
     }
 
-    /// Sets the bits in `mask` of the cluster's `impairments` (such as load shedding or unresponsiveness) to `bits`.
-    fn set_impairments(&mut self, cluster: ClusterId, mask: u16, bits: u16) {
+    /// Sets the bits in `mask` of the cluster's `impairments` (such as a drain or unresponsiveness) to `bits`.
+    fn set_impairments(&mut self, cluster: ClusterId, mask: u32, bits: u32) {
         let impairments = &self.table.cluster_states[cluster.index()].impairments;
         let before = impairments.load(Ordering::Relaxed);
         let after = before & !mask | bits;
@@ -373,6 +357,7 @@ impl Publisher {
             return;
         }
         impairments.store(after, Ordering::Release);
+        self.count_full_path_reason(before & FOR_FULL_PATH != 0, after & FOR_FULL_PATH != 0);
         if let Some(changed) = &mut self.changed {
             changed.all = true;
         }
@@ -453,11 +438,22 @@ impl Publisher {
 
     /// Returns the standings in one zone. `wire` is a buffer for the name.
     fn standings_in_zone(&self, key: &FederatedKey, zone: &Zone, wire: &mut Vec<u8>) -> Option<NameStandings> {
-        let NameWriter { map, census, .. } = &self.names;
+        Some(self.names.census.standings(self.entry_in_zone(key, zone, wire)?))
+    }
+
+    /// Returns the complete entry of a service or host name in each zone that has it.
+    pub(crate) fn entries(&self, key: &FederatedKey) -> Vec<(&Zone, ServiceEntry<'_>)> {
+        let mut wire = Vec::new();
+        let zones = self.table.zones_of(key, &self.config);
+        zones.filter_map(|zone| Some((zone, self.entry_in_zone(key, zone, &mut wire)?.complete()))).collect()
+    }
+
+    /// Returns the entry with the candidates of a name in one zone. `wire` is a buffer for the name.
+    fn entry_in_zone(&self, key: &FederatedKey, zone: &Zone, wire: &mut Vec<u8>) -> Option<ServiceEntry<'_>> {
         write_owner(wire, key, zone).ok()?;
         let key = zone.key(wire);
-        let entry = map.get(hash_key(&self.table.hasher, key), key)?;
-        Some(census.standings(ServiceEntry::new(resolve(map, entry))?))
+        let entry = self.names.map.get(hash_key(&self.table.hasher, key), key)?;
+        ServiceEntry::new(resolve(&self.names.map, entry))
     }
 
     /// Returns up to `limit` names that have a `trouble`, those that got it last first. A Service appears once, although the
@@ -533,7 +529,7 @@ impl AnswerTable {
 }
 
 /// Returns the name of a service or host in a zone, or `None` if it is too long.
-fn owner_name(key: &FederatedKey, zone: &Zone) -> Option<Name> {
+pub(crate) fn owner_name(key: &FederatedKey, zone: &Zone) -> Option<Name> {
     let mut wire = Vec::new();
     write_owner(&mut wire, key, zone).ok()?;
     Name::from_wire(&wire).ok()

@@ -71,7 +71,7 @@ pub struct PinnedTable<'a> {
     /// True if the objects of every cluster were loaded when the current batch of queries began.
     all_synced: bool,
     needs_full_path: bool,
-    /// True if no cluster sheds load, is drained or unresponsive, or lost most of its services.
+    /// True if no cluster moves clients by a ClusterLoad, is drained or unresponsive, or lost most of its services.
     unimpaired: bool,
     failed: &'a [Label],
     names: map::PinnedMap<'a>,
@@ -243,7 +243,7 @@ impl PinnedTable<'_> {
         &self.table.cluster_states
     }
 
-    /// Reports whether no cluster sheds load, is drained or unresponsive, or lost most of its services.
+    /// Reports whether no cluster moves clients by a ClusterLoad, is drained or unresponsive, or lost most of its services.
     #[inline(always)]
     pub(crate) fn is_unimpaired(&self) -> bool {
         self.unimpaired

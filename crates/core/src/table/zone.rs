@@ -51,7 +51,7 @@ pub struct Zone {
     /// Index in the table's zones, of which there are at most 256.
     pub(super) number: u8,
     /// Index in the configuration's zones.
-    pub(super) config_index: usize,
+    pub(crate) config_index: usize,
     /// Index under which the metrics count this zone; see [`Publisher::label_zones`](super::Publisher::label_zones).
     label: AtomicU8,
     pub(super) apex: Name,

@@ -15,6 +15,7 @@ use hickory_proto::rr::{Name, RecordType};
 
 use crate::answer::{AnswerOutcome, Client, Responder, ResponseAction, Transport};
 use crate::dns::zonefile;
+use crate::load::{LoadMoves, LoadShares};
 use crate::model::{
     ClusterAddress, ClusterBackend, ClusterId, Exposure, FederatedKey, FederatedService, Label, Port, Protocol, Region,
     ServiceKey, View, ViewRule,
@@ -60,6 +61,12 @@ pub fn load_balancer(cluster: u16, cluster_ip: &str, ingress: &[&str]) -> Cluste
         ready: true,
         ..ClusterBackend::empty(ClusterId(cluster))
     }
+}
+
+/// Returns the shares with which the first of three clusters offers half of its answers, and the others accept them all.
+pub fn half_of_first_cluster() -> LoadMoves {
+    let shares = [LoadShares::passing(0.5, true), LoadShares::taking(1.0, true), LoadShares::taking(1.0, true)];
+    LoadMoves::new((0..).map(ClusterId).zip(shares).collect())
 }
 
 pub fn cluster(name: &str, region: &str) -> ClusterConfig {

@@ -114,9 +114,9 @@ fn allowed_clients_get_explanations_as_txt_records() {
     };
     let line = |text: &str| format!("{name}. 0 TXT {text}");
     let internal_lines = [
-        line("band=1 cluster=cluster-1 distance=own-cluster weight=100 shed=0% ready answers=A 10.0.153.185"),
-        line("band=2 cluster=cluster-2 distance=same-region weight=100 shed=0% ready answers=A 104.197.74.77"),
-        line("band=3 cluster=cluster-3 distance=region weight=100 shed=0% ready answers=A 104.197.38.157"),
+        line("band=1 cluster=cluster-1 distance=own-cluster weight=100 ready answers=A 10.0.153.185"),
+        line("band=2 cluster=cluster-2 distance=same-region weight=100 ready answers=A 104.197.74.77"),
+        line("band=3 cluster=cluster-3 distance=region weight=100 ready answers=A 104.197.38.157"),
     ];
     for from in ["192.0.2.3", "::ffff:192.0.2.3", "2001:db8::1"] {
         assert_eq!(

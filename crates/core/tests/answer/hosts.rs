@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use signpost_core::answer::Transport;
 use signpost_core::dns::names::Name;
 use signpost_core::dns::wire::rtype;
-use signpost_core::load::Shedding;
+use signpost_core::load::{LoadMoves, LoadShares};
 use signpost_core::location::GeoLocation;
 use signpost_core::model::{
     Alpn, ClusterAddress, ClusterBackend, ClusterId, FederatedKey, FederatedService, Health, HostName, HostOrigin,
@@ -75,8 +75,8 @@ struct TestCluster {
     /// Number of addresses that the gateway has beyond the first, for IPv4 and for IPv6.
     more_addresses: [u8; 2],
     ready: bool,
-    shedding: Shedding,
-    cluster_shedding: Shedding,
+    load: LoadShares,
+    cluster_load: LoadShares,
     unresponsive: bool,
     drained: bool,
     mass_unready: bool,
@@ -116,16 +116,16 @@ struct Scenario {
 }
 
 fn scenarios() -> impl Strategy<Value = Scenario> {
-    let shedding = |share| {
-        let loaded = (any::<u8>(), prop::bool::weighted(0.3));
-        let loaded = loaded.prop_map(|(fraction, overloaded)| Shedding { fraction, overloaded });
-        prop::option::weighted(share, loaded).prop_map(Option::unwrap_or_default)
+    let load = |probability| {
+        let passing = (0.0..1.0).prop_map(|share| LoadShares::passing(share, false));
+        let taking = (0.0..1.0).prop_map(|share| LoadShares::taking(share, false));
+        prop::option::weighted(probability, prop_oneof![passing, taking]).prop_map(Option::unwrap_or_default)
     };
     let more = || prop_oneof![12 => Just(0_u8), 4 => 1_u8..3, 1 => 7_u8..12];
-    let state = (prop::bool::weighted(0.8), shedding(0.2), shedding(0.05), [0.1, 0.15, 0.05].map(prop::bool::weighted));
+    let state = (prop::bool::weighted(0.8), load(0.2), load(0.1), [0.1, 0.15, 0.05].map(prop::bool::weighted));
     let cluster = (0..REGIONS.len(), [more(), more()], state).prop_map(|(region, more_addresses, state)| {
-        let (ready, shedding, cluster_shedding, [unresponsive, drained, mass_unready]) = state;
-        TestCluster { region, more_addresses, ready, shedding, cluster_shedding, unresponsive, drained, mass_unready }
+        let (ready, load, cluster_load, [unresponsive, drained, mass_unready]) = state;
+        TestCluster { region, more_addresses, ready, load, cluster_load, unresponsive, drained, mass_unready }
     });
     let clusters = prop_oneof![1..=3_usize, 1..=CLUSTERS].prop_flat_map(move |n| vec![cluster.clone(); n]);
     let families = prop::sample::select(vec![[true, true], [true, true], [true, false], [false, true]]);
@@ -165,6 +165,10 @@ fn scenarios() -> impl Strategy<Value = Scenario> {
 }
 
 impl Scenario {
+    fn moves(&self) -> LoadMoves {
+        LoadMoves::new((0..).map(ClusterId).zip(self.clusters.iter().map(|cluster| cluster.load)).collect())
+    }
+
     fn backend(&self, number: u8) -> ClusterBackend {
         let TestCluster { more_addresses: [more_ipv4, more_ipv6], ready, .. } = self.clusters[usize::from(number)];
         let is_odd = |oddity| number == 0 && self.oddity == Some(oddity);
@@ -217,23 +221,23 @@ impl Scenario {
             Some(Oddity::Dead) if backend.cluster.0 == 0 => Health::Down,
             _ => Health::Up,
         };
-        let shedding = |cluster: ClusterId| self.clusters[cluster.index()].shedding;
+        let moves = self.moves();
         let mut backends: Vec<_> = (0..self.clusters.len() as u8).map(|n| self.backend(n)).collect();
         backends.iter_mut().for_each(|backend| backend.overrides.ttl = Some(30));
         for host in FREE_HOSTS.iter().chain(&HIDDEN_HOSTS) {
             let service = FederatedService::new(host_key(host), backends.clone());
             let overrides = RuntimeOverrides {
-                shedding: &shedding,
+                moves: &moves,
                 probes: &|backend, address| health(backend, address).into(),
                 ..RuntimeOverrides::NONE
             };
             server.publisher.publish_with(&service.key, Some(&service), &overrides);
         }
-        // These two names also get their states by changes of existing entries.
+        // This name also gets its state by a change of the existing entry.
         server.publisher.set_ready(&host_key("shop."), ClusterId(0), !self.clusters[0].ready);
-        server.publisher.set_service_shedding(&host_key("api.shop."), |_| Shedding::default());
+        let cluster_loads = self.clusters.iter().map(|cluster| cluster.cluster_load);
+        server.publisher.set_cluster_moves(&LoadMoves::new((0..).map(ClusterId).zip(cluster_loads).collect()));
         for (id, cluster) in (0..).map(ClusterId).zip(&self.clusters) {
-            server.publisher.set_cluster_shedding(id, cluster.cluster_shedding);
             server.publisher.set_unresponsive(id, cluster.unresponsive);
             server.publisher.set_drained(id, cluster.drained, false);
             server.publisher.set_mass_unready(id, cluster.mass_unready);
@@ -280,7 +284,8 @@ proptest! {
             && scenario.weight > 0
             && scenario.clusters[1..].iter().any(|cluster| cluster.ready);
         let is_usual = scenario.oddity.is_none() || has_failed_over;
-        let is_uniform = scenario.has_gateways && is_usual && scenario.clusters.len() < CLUSTERS;
+        let has_moves = scenario.moves() != LoadMoves::default();
+        let is_uniform = scenario.has_gateways && is_usual && !has_moves && scenario.clusters.len() < CLUSTERS;
         for host in FREE_HOSTS {
             prop_assert!(has_uniform_gateways(&servers[0], host) || !is_uniform, "{host}");
             prop_assert!(!has_uniform_gateways(&servers[1], host), "{host}");

@@ -5,7 +5,6 @@ mod concurrency;
 mod federations;
 mod hosts;
 mod load;
-mod load_simulation;
 mod location;
 mod packets;
 mod properties;

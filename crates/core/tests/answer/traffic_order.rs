@@ -8,7 +8,7 @@ use hickory_proto::rr::rdata::svcb::SvcParamValue;
 use hickory_proto::rr::{RData, RecordType};
 use proptest::prelude::*;
 use signpost_core::ladder::Probes;
-use signpost_core::load::Shedding;
+use signpost_core::load::{LoadMoves, LoadShares};
 use signpost_core::model::{
     Alpn, ClusterBackend, ClusterId, FederatedKey, FederatedService, HTTPS_PORT, Health, HostName, HostOrigin, Region,
     ServiceBinding, View,
@@ -283,9 +283,9 @@ proptest! {
             (cluster.fault, cluster.has_second_address) = (Fault::None, has_second_address);
         }
         let mut server = start(&clusters, is_host, false);
-        for fraction in [0, 100] {
-            let shedding = |id: ClusterId| Shedding { fraction: fraction * u8::from(changes[id.index()].0), overloaded: false };
-            server.publisher.set_service_shedding(&service_key(is_host), shedding);
+        for share in [0.0, 0.4] {
+            let shares = changes.map(|(passes, _)| if passes { LoadShares::passing(share, false) } else { LoadShares::taking(1.0, false) });
+            server.publisher.set_cluster_moves(&LoadMoves::new((0..).map(ClusterId).zip(shares).collect()));
             for view in [View::External, View::Internal(ClusterId(0))] {
                 for rtype in [RecordType::A, RecordType::AAAA, RecordType::HTTPS, RecordType::A] {
                     server.query(view, NAME, rtype);
@@ -324,7 +324,7 @@ fn a_gradual_drain_moves_clients_to_the_next_group_only_if_its_own_has_no_other_
     let unready = Cluster { fault: Fault::Unready, ..listed(1, None) };
     assert_shares(&mut start(&[draining, unready], false, false), View::External, &[100, 0]);
     let with_other = [draining, listed(0, None), listed(1, None)];
-    assert_shares(&mut start(&with_other, false, false), View::Internal(ClusterId(0)), &[100, 0, 0]);
+    assert_shares(&mut start(&with_other, false, false), View::Internal(ClusterId(0)), &[80, 20, 0]);
 }
 
 #[test]

@@ -207,7 +207,7 @@ fn misspelled_annotations_are_errors() {
 
 #[test]
 fn other_annotations_of_signpost_are_ignored() {
-    let dns_server = ["address", "export", "load", "min-ready", "priority", "probe", "region", "ttl", "weight"];
+    let dns_server = ["address", "autoscaler", "export", "min-ready", "priority", "probe", "region", "ttl", "weight"];
     let marks = ["adopted", "federation", "source-revision", "source-uid", "template-hash"];
     for name in dns_server.into_iter().chain(marks) {
         assert_eq!(parse(&format!("signpost.dev/{name}"), "true"), Ok(Placement::default()), "{name}");

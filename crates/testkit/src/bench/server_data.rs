@@ -54,7 +54,7 @@ fn zone(addresses: impl Fn(&str, u32) -> String) -> String {
 
 /// Writes zone, manifests and configuration for Signpost, and returns the path of the configuration.
 /// `networks` is the number of networks with a known location. With `loaded`, the first cluster publishes a
-/// load of 90 %.
+/// full load for each Service, and the others show room.
 pub fn write_signpost(
     directory: &Path,
     address: SocketAddr,
@@ -87,7 +87,6 @@ clusters:
         fs::create_dir(&manifests)?;
         for first in (0..SERVICES).step_by(SERVICES_PER_FILE as usize) {
             let mut text = String::new();
-            let loaded = loaded && cluster == 0;
             (first..SERVICES.min(first + SERVICES_PER_FILE))
                 .for_each(|number| write_service(&mut text, cluster, number, loaded));
             fs::write(manifests.join(format!("services-{first:05}.yaml")), text)?;
@@ -106,7 +105,7 @@ fn write_service(out: &mut String, cluster: u32, number: u32, loaded: bool) {
         "---
 apiVersion: v1
 kind: Service
-metadata: {{name: {}, namespace: {}{}}}
+metadata: {{name: {}, namespace: {}}}
 spec:
   type: LoadBalancer
   clusterIP: 10.96.{high}.{low}
@@ -115,8 +114,21 @@ status: {{loadBalancer: {{ingress: [{{ip: {}}}]}}}}
 ",
         service_name(number),
         namespace(number),
-        if loaded { ", annotations: {signpost.dev/load: '0.9'}" } else { "" },
         ingress(cluster, number),
     )
     .expect("writing to a String cannot fail");
+    if loaded {
+        writeln!(
+            out,
+            "---
+apiVersion: signpost.dev/v1alpha1
+kind: ServiceLoad
+metadata: {{name: {}, namespace: {}}}
+spec: {{load: {}, validForSeconds: 3600}}",
+            service_name(number),
+            namespace(number),
+            if cluster == 0 { 1.0 } else { 0.1 },
+        )
+        .expect("writing to a String cannot fail");
+    }
 }

@@ -15,6 +15,7 @@ rules:
 - {apiGroups: [gateway.networking.k8s.io], resources: [gateways, listenersets, httproutes, grpcroutes, tlsroutes], verbs: [list, watch]}
 - {apiGroups: [networking.k8s.io], resources: [ingresses], verbs: [list, watch]}
 - {apiGroups: [''], resources: [namespaces], verbs: [list, watch]}
+- {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list, watch]}
 - {apiGroups: [signpost.dev], resources: [serviceloads, clusterloads], verbs: [list, watch]}
 - {apiGroups: [''], resources: [namespaces], resourceNames: [kube-system], verbs: [get]}
 ---

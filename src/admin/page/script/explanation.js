@@ -5,7 +5,8 @@ const MISSING_SERVICE = {
     NXDOMAIN: 'none: the name does not exist in this view',
     SERVFAIL: 'unknown: a cluster that may have it is not synced',
 };
-const CANDIDATE_COLUMNS = ['Cluster', 'Band', 'Distance', 'Weight', 'Load', 'Shed', 'Ready', 'Addresses', 'Reason'];
+const CANDIDATE_COLUMNS = ['Cluster', 'Band', 'Distance', 'Weight', 'Load', 'Passes', 'Ready', 'Addresses', 'Reason'];
+const MAX_LOAD = 2;
 const HEALTH_COLUMNS = ['Address', 'Cluster', 'Verdict', 'Probe', 'Votes'];
 
 /** Creates the nodes of an explanation. `summary` is the service in the list, which has the loads, or `null`. */
@@ -49,7 +50,7 @@ function serviceNodes(service, summary) {
     const nodes = [];
     const routed = candidates.filter(candidate => candidate.origin);
     if (routed.length) nodes.push(el('h4', {}, 'Objects'), bulletList('ul.loads', routed.map(originText)));
-    if (loads?.length) nodes.push(el('h4', {}, 'Published load'), bulletList('ul.loads', loads.map(loadText)));
+    if (loads?.length) nodes.push(el('h4', {}, 'Load'), bulletList('ul.loads', loads.map(loadText)));
     if (directives?.length) nodes.push(el('h4', {}, 'Directives'), bulletList('ul.directives', directives.map(directiveText)));
     nodes.push(candidates.length ? candidateTable(candidates, summary) : el('p', {}, 'No cluster has the service in this view.'));
     if (health?.length) nodes.push(el('h4', {}, 'Health'), table('Probed addresses', HEALTH_COLUMNS, health.map(healthCells)));
@@ -66,7 +67,7 @@ function candidateTable(candidates, summary) {
 }
 
 function candidateCells(candidate, load) {
-    const shed = `${candidate.shedPercent} %`;
+    const passes = `${candidate.passesPercent} %`;
     const returned = returnedOf(candidate);
     const targets = targetsOf(candidate).map(target => targetItem(target, returned.includes(target)));
     return [
@@ -75,7 +76,7 @@ function candidateCells(candidate, load) {
         distanceText(candidate),
         String(candidate.weight),
         loadCell(load),
-        candidate.overloaded ? [shed, ' ', badge('overloaded')] : shed,
+        candidate.overloaded ? [passes, ' ', badge('overloaded')] : passes,
         candidate.ready ? 'yes' : badge('notReady', 'no'),
         targets.length ? el('ul', {}, targets) : null,
         candidate.reason,
@@ -131,8 +132,8 @@ function locationText({ address, addressSource, matched, scope }) {
 function loadCell(load) {
     if (load === null || load === undefined) return null;
     const bar = el('span');
-    bar.style.width = `${Math.round(100 * Math.min(1, load))}%`;
-    return [`${percent(load)} `, el('span.meter', { 'aria-hidden': 'true' }, bar)];
+    bar.style.width = `${Math.round(100 * (load / MAX_LOAD))}%`;
+    return [`${load.toFixed(2)} `, el('span.meter', { 'aria-hidden': 'true' }, bar)];
 }
 
 function originText({ cluster, origin: { routes, gateways, services } }) {
@@ -140,8 +141,10 @@ function originText({ cluster, origin: { routes, gateways, services } }) {
     return `${cluster}: ${[...new Set([...routes, ...gateways, ...services.map(key => `Service ${key}`)])].join(', ')}`;
 }
 
-function loadText({ cluster, load, source, expiresSeconds }) {
-    return `${cluster}: ${percent(load)}, from ${source}${expiresSeconds === null ? '' : `, expires in ${age(expiresSeconds)}`}`;
+function loadText({ cluster, service, load, basis, expiresSeconds }) {
+    const subject = service ?? 'the whole cluster';
+    if (load === null) return `${cluster}: none for ${subject}: ${basis}`;
+    return `${cluster}: ${load.toFixed(2)} for ${subject}, ${basis}${expiresSeconds === null ? '' : `, expires in ${age(expiresSeconds)}`}`;
 }
 
 function voteText({ cluster, vote, ballotAgeSeconds }) {

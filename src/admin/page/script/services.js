@@ -98,8 +98,9 @@ function backendItem(backend) {
     if (backend.state !== 'healthy') notes.push(stateName(backend.state));
     if (backend.reason) notes.push(backend.reason);
     if (backend.down || backend.suspect) notes.push(failuresText(backend));
-    if (backend.load !== null && backend.load !== undefined) notes.push(`load ${percent(backend.load)}`);
-    if (backend.shedPercent > 0 && backend.state !== 'drained') notes.push(`sheds ${backend.shedPercent} %`);
+    if (backend.load !== null && backend.load !== undefined) notes.push(`load ${backend.load.toFixed(2)}`);
+    if (backend.passesPercent > 0) notes.push(`passes ${backend.passesPercent} % on`);
+    if (backend.drainingPercent > 0 && backend.state !== 'drained') notes.push(`${backend.drainingPercent} % drained`);
     if (backend.step && !['working', backend.state].includes(backend.step)) notes.push(backend.step.replace('reserve', 'in reserve'));
     if (backend.role) notes.push(backend.role === 'unlisted' ? 'not in the order' : backend.role);
     if (Number.isInteger(backend.pods)) notes.push(`headless, ${plural(backend.pods, 'pod')}`);

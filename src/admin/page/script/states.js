@@ -7,9 +7,9 @@ const STATES = {
     down: ['down', 'A name has no working cluster for some or all of its clients. In one cluster: all external addresses failed their probes.'],
     notReady: ['not ready', 'No endpoint is ready, the gateway of a host name is not ready, or there is no address.'],
     suspect: ['suspect', 'Some external addresses are down or reported down, or most services of the cluster became unready at once.'],
-    overloaded: ['overloaded', 'Listed after all clusters that are not overloaded.'],
+    overloaded: ['overloaded', 'The cluster passes clients on to clusters that have room, if there are any.'],
     drained: ['drained', 'Omitted from answers because of a directive.'],
-    shedding: ['shedding', 'A part of the answers lists other clusters first, because of load or a gradual drain.'],
+    draining: ['draining', 'A gradual drain has moved a part of the answers to other clusters.'],
     healthy: ['healthy', 'Included in answers.'],
     withheld: ['withheld', 'The configuration does not allow the addresses of the load balancer to be published.'],
     rejected: ['rejected', 'A route claims the host name, but the claim is not allowed or the route has no Gateway.'],
@@ -26,7 +26,7 @@ const STATES = {
 };
 
 /** States with a symbol of their own in body.html. */
-const SYMBOLS = ['healthy', 'down', 'notReady', 'suspect', 'overloaded', 'drained', 'shedding', 'notExported', 'fromSnapshot', 'client'];
+const SYMBOLS = ['healthy', 'down', 'notReady', 'suspect', 'overloaded', 'drained', 'draining', 'notExported', 'fromSnapshot', 'client'];
 const SHARED_SYMBOLS = {
     serving: 'healthy',
     failed_over: 'failedOver',

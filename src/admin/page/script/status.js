@@ -16,13 +16,15 @@ function clusterState(cluster) {
     if (cluster.drained) return 'drained';
     if (cluster.state === 'fromSnapshot') return 'fromSnapshot';
     if (cluster.unresponsive) return 'unresponsive';
-    if (clusterDirectives(cluster.name).some(directive => directive.phase === 'shifting')) return 'shedding';
+    if (clusterDirectives(cluster.name).some(directive => directive.phase === 'shifting')) return 'draining';
     return 'synced';
 }
 
 /** Returns the current directives for a whole cluster. */
 const clusterDirectives = name =>
     status.directives.filter(directive => directive.cluster === name && !directive.service && directive.phase !== 'over');
+
+const isOverloaded = name => status.overloads.some(overload => overload.cluster === name);
 
 const CLUSTER_COLUMNS = ['Cluster', 'State', 'Last contact', 'Location', 'Services', 'Voters', 'Problems'];
 
@@ -35,9 +37,10 @@ function clusterStateNodes(cluster) {
     nodes.push(cluster.state === 'synced' && clusterState(cluster) !== 'synced' ? el('small', {}, 'synced') : badge(cluster.state));
     if (cluster.snapshotTime && cluster.state !== 'synced') nodes.push(el('small', {}, 'of ', time(cluster.snapshotTime)));
     if (cluster.unresponsive) nodes.push(badge('unresponsive'));
+    if (isOverloaded(cluster.name)) nodes.push(badge('overloaded'));
     if (cluster.drained) nodes.push(badge('drained'));
     for (const directive of clusterDirectives(cluster.name)) {
-        if (directive.phase === 'shifting') nodes.push(badge('shedding', 'draining'));
+        if (directive.phase === 'shifting') nodes.push(badge('draining'));
         else if (directive.phase === 'scheduled') nodes.push(el('small', {}, `${directive.action} is scheduled`));
     }
     return nodes;
@@ -167,11 +170,13 @@ const noticeItem = ([state, text]) => el(`li.s-${symbolOf(state)}`, {}, mark(sta
 function showClusters() {
     const { clusters } = status;
     if (!$('cluster-table').firstChild) $('cluster-table').append(table('All clusters of the federation', CLUSTER_COLUMNS, []));
-    // With the directives in the items, a row is also rebuilt when only they change.
-    const items = clusters.map(cluster => ({ ...cluster, directives: clusterDirectives(cluster.name) }));
+    // With the directives and overloads in the items, a row is also rebuilt when only they change.
+    const items = clusters.map(cluster => ({ ...cluster, directives: clusterDirectives(cluster.name), overloaded: isOverloaded(cluster.name) }));
     syncChildren($('cluster-table').querySelector('tbody'), items, cluster => cluster.name, clusterRow);
 
     const notes = clusters.flatMap(cluster => (cluster.notes ?? []).map(note => el('li', {}, `${cluster.name}: ${note}`)));
+    for (const { cluster, text } of status.overloads) notes.push(el('li', {}, `${cluster}: ${text}`));
+    if (status.overloadsOmitted) notes.push(el('li', {}, plural(status.overloadsOmitted, 'more overload')));
     if (status.namesWithEmptyOrder) {
         notes.push(el('li', {}, `${plural(status.namesWithEmptyOrder, 'name')} without any cluster in one of the orders; see signpost status`));
     }

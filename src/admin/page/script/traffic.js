@@ -27,7 +27,11 @@ trafficPoller.rejected = message => {
 
 const sum = numbers => numbers.reduce((total, n) => total + n, 0);
 const secondOf = event => Math.floor(Date.parse(event.time) / 1000);
-const eventState = event => (event.isRecovery ? 'healthy' : 'down');
+
+function eventState(event) {
+    if (event.isRecovery) return 'healthy';
+    return event.overload ? 'overloaded' : 'down';
+}
 
 /** Tells screen readers of the newest event, unless it is the `known` one. */
 function announceNewEvent(known) {

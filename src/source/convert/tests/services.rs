@@ -159,14 +159,10 @@ fn invalid_annotations_are_ignored_one_by_one() {
         good_service(&patch, &cluster(ExportRule::All, &[]))
     };
     let (service, omitted) = annotated(
-        "signpost.dev/weight: '0', signpost.dev/ttl: '86400', signpost.dev/load: ' 0.835', \
+        "signpost.dev/weight: '0', signpost.dev/ttl: '86400', \
          signpost.dev/address: '203.0.113.5, 2001:db8::5,203.0.113.5', signpost.dev/export: 'true', other.dev/weight: x",
     );
-    let load = Some(Load::new(0.835).unwrap());
-    assert_eq!(
-        service.overrides,
-        AnnotationOverrides { weight: Some(0), ttl: Some(86_400), load, ..Default::default() }
-    );
+    assert_eq!(service.overrides, AnnotationOverrides { weight: Some(0), ttl: Some(86_400), ..Default::default() });
     assert_eq!(service.ingress, addresses(&["203.0.113.5", "2001:db8::5"]));
     assert_eq!(omitted, []);
     let (service, omitted) = annotated("signpost.dev/probe: 'http path=/healthz port=http interval=10s'");
@@ -179,7 +175,7 @@ fn invalid_annotations_are_ignored_one_by_one() {
         ("priority", &["10", "-1", "", "standby"][..]),
         ("weight", &["101", "65536", "-1", "1.5", "", "heavy", "0x10", "1e3"][..]),
         ("ttl", &["4", "86401", "2d", "-5", "NaN"]),
-        ("load", &["7", "-0.1", "1.01", "NaN", "inf", "80%", ""]),
+        ("load", &["0.5"]),
         (
             "address",
             &[

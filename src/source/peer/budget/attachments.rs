@@ -58,7 +58,11 @@ impl Attachment {
                 Attachment::Service { addresses: service.ingress.len() + service.hostnames.len() }
             }
             Object::Slice(_) | Object::Export(_) | Object::Import(_) | Object::Namespace(_) => Attachment::None,
-            Object::Load(_) | Object::Ballot(_) | Object::Directive(..) | Object::AcmeUpdates(..) => Attachment::None,
+            Object::Load(_)
+            | Object::Autoscaler(_)
+            | Object::Ballot(_)
+            | Object::Directive(..)
+            | Object::AcmeUpdates(..) => Attachment::None,
         }
     }
 }

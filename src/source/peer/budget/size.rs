@@ -8,8 +8,8 @@ use std::io;
 
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
-use signpost_core::index::Object;
-use signpost_core::model::{GatewayAddresses, Route};
+use signpost_core::index::{Object, ObjectKey};
+use signpost_core::model::{Autoscaler, GatewayAddresses, Route};
 
 use crate::source::convert::MAX_LISTENERS;
 
@@ -36,6 +36,8 @@ const COPIED_ADDRESS_SIZE: usize = 256;
 const COVERED_ADDRESSES: usize = 2;
 /// Entry that links a route to the host name of a listener.
 const LINK_SIZE: usize = 16;
+/// Entries of an autoscaler in the map by name, which may be half empty, and in the set of targets.
+const AUTOSCALER_SIZE: usize = 2 * size_of::<(ObjectKey, Autoscaler)>() + 2 * ELEMENT_SIZE;
 
 /// Returns the memory that an object needs in an open list, or as a stored object with all that is derived from it.
 pub fn object_size(object: &Object) -> usize {
@@ -52,6 +54,7 @@ pub fn object_size(object: &Object) -> usize {
         Object::Gateway(gateway) => json_size(gateway) + gateway.listeners.len() * NAME_SIZE,
         Object::Namespace(namespace) => json_size(namespace) + map_size(namespace.labels.len()),
         Object::Load(report) => json_size(report),
+        Object::Autoscaler(autoscaler) => json_size(autoscaler) + AUTOSCALER_SIZE,
         Object::Directive(key, directive) => json_size(&(key, directive)),
         Object::AcmeUpdates(key, data) => json_size(&(key, data)) + map_size(data.len()),
         // The number and the size of ballots have small limits of their own.
@@ -66,7 +69,12 @@ pub(super) fn balancer_size(object: &Object) -> usize {
         Object::Service(service) => addresses_size(service.ingress.len(), service.hostnames.len()),
         Object::Route(route) => status_size(&route.addresses),
         Object::Gateway(gateway) => status_size(&gateway.addresses),
-        Object::Slice(_) | Object::Export(_) | Object::Import(_) | Object::Namespace(_) | Object::Load(_) => 0,
+        Object::Slice(_)
+        | Object::Export(_)
+        | Object::Import(_)
+        | Object::Namespace(_)
+        | Object::Load(_)
+        | Object::Autoscaler(_) => 0,
         Object::Ballot(_) | Object::Directive(..) | Object::AcmeUpdates(..) => 0,
     }
 }

@@ -8,7 +8,7 @@ use crate::dns::wire::record::{RR_HEADER, rr_header};
 use crate::dns::wire::{QUESTION_POINTER, rtype};
 use crate::model::HTTPS_PORT;
 use crate::random::Random;
-use crate::routing::{CandidateLoads, RankedAddress, RankedGateways, ServiceView};
+use crate::routing::{RankedAddress, RankedGateways, ServiceView};
 use crate::table::entry::{MAX_UNIFORM_CANDIDATES, address_size};
 use crate::table::{ClientContext, PinnedTable, ServiceEntry};
 
@@ -103,8 +103,7 @@ impl FastAnswer<'_> {
         let space = available_space(plain, use_subnet, buffer).filter(|space| space.len() >= max_length)?;
 
         let mut ranked = [RankedAddress::default(); MAX_UNIFORM_CANDIDATES];
-        let mut loads = CandidateLoads::default();
-        let ranking = view.rank_uniform(&mut ranked, &mut loads, random);
+        let ranking = view.rank_uniform(&mut ranked);
         // All gateways have the same families, so there are more addresses than gateways only if one has several.
         let gateways = RankedGateways::new(ranking, ipv4.max(ipv6) > entry.len(), random);
         let (length, count) = match records {

@@ -48,11 +48,11 @@ pub fn write_explanation(
     let roles = CandidateRoles::new(view, scratch);
     // Omitted candidates are in no band and come last.
     for band in (1..=roles.band_count()).map(Some).chain([None]) {
-        let candidates = scratch.candidates.iter().map(|candidate| (candidate, roles.of(candidate)));
-        for (candidate, role) in candidates.filter(|(_, role)| role.band.ok() == band) {
+        let candidates = scratch.candidates.iter().map(|candidate| (candidate, roles.of(candidate))).enumerate();
+        for (index, (candidate, role)) in candidates.filter(|(_, (_, role))| role.band.ok() == band) {
             let mut text = CharacterString { octets: [0; 255], length: 0 };
             // `CharacterString` truncates and never fails.
-            let _ = describe(view, &mut text, candidate, role);
+            let _ = describe(view, &mut text, candidate, role, scratch.moved_share(index, |_| {}));
             let length = RR_HEADER + 1 + text.length;
             let Some(record) = writer.reserve_records(MessageSection::Answer, length, 1) else { return false };
             let header = rr_header(pointer_to(owner), rtype::TXT, TTL, (length - RR_HEADER) as u16);
@@ -64,11 +64,13 @@ pub fn write_explanation(
     true
 }
 
+/// Writes the text for one candidate. `moved_share` is the share of its answers that other clusters take because of its load.
 fn describe(
     view: &ServiceView<'_>,
     text: &mut CharacterString,
     candidate: &VisibleCandidate,
     role: CandidateRole,
+    moved_share: f64,
 ) -> fmt::Result {
     match role.band {
         Ok(number) => write!(text, "band={number}")?,
@@ -83,12 +85,16 @@ fn describe(
     };
     let weight = if candidate.state.drained { 0 } else { candidate.weight };
     write!(text, " cluster={name} distance={distance} weight={weight}")?;
-    write!(text, " shed={}%", u32::from(candidate.shedding.fraction) * 100 / 255)?;
+    if moved_share > 0.0 {
+        write!(text, " passes={:.0}%", 100.0 * moved_share)?;
+    }
+    if candidate.drain_share > 0 {
+        write!(text, " draining={}%", u32::from(candidate.drain_share) * 100 / 255)?;
+    }
     let cluster_state = &view.cluster_states[candidate.cluster.index()];
     let words = [
         (cluster_state.is_mass_unready(), " mass-unready"),
         (candidate.has(flag::IMPORT), " import"),
-        (candidate.shedding.overloaded, " overloaded"),
         (candidate.state.ready, " ready"),
         (!candidate.state.ready, " not-ready"),
         (candidate.state.drained, " drained"),

@@ -325,9 +325,9 @@ impl<'a> BackendBuilder<'a> {
             backend.is_internal = is_internal == Some(true);
         }
 
-        // The annotation is the consent to the export. The load of the Service applies through `HostOrigin::services`.
+        // The annotation is the consent to the export.
         backend.exported = true;
-        backend.overrides = AnnotationOverrides { load: None, ..backend.overrides.or(route.annotations.overrides) };
+        backend.overrides = backend.overrides.or(route.annotations.overrides);
         backend.probe = backend.probe.map(|probe| self.with_host(ProbeSpec::clone(&probe)));
 
         // A target that is a host name is usually a gateway or proxy. Only a request shows that it reaches this

@@ -34,13 +34,13 @@ fn an_entry_is_unchanged_after_packing() {
         service("a"),
         service("a lb=1.1.1.1,2600::1 port=80"),
         service("a lb headless noselector"),
-        service("a lb=1.1.1.1 weight=0 ttl=86400 load=0.75"),
+        service("a lb=1.1.1.1 weight=0 ttl=86400 autoscaler=web.v2"),
         service("a port=80 ttl=5"),
-        service("a lb=1.1.1.1 host=a.example,b.example load=0.5"),
+        service("a lb=1.1.1.1 host=a.example,b.example autoscaler=web"),
         Service { exported: false, ..service("a port=80") },
-        Service { exported: false, ..service("a load=0.5") },
+        Service { exported: false, ..service("a autoscaler=web") },
         Service { sticky: true, ..service("a port=80") },
-        Service { probe: probe("https path=/healthz port=80"), ..service("a port=80 load=0.5") },
+        Service { probe: probe("https path=/healthz port=80"), ..service("a port=80 autoscaler=web") },
         Service { probe: probe("none"), sticky: true, ..service("a") },
         Service { sticky: true, exported: false, ..service("a weight=7") },
         Service { cluster_address: ClusterAddress::Virtual(vec![]), ..service("a") },
@@ -71,7 +71,13 @@ fn an_object_is_unchanged_after_packing() {
             .collect();
     let slices = [slice("s a 10.1.0.1,10.1.0.2@web!ready fd00::1!serving 10.1.0.3! port=80")];
     assert_round_trip(Some(&Service { ports, ..service("a lb=1.1.1.1,2600::1") }), &slices);
-    for text in ["a host=a.example,b.b.example", "a weight=7", "a ttl=300", "a load=1", "a weight=0 ttl=5 load=0"] {
+    for text in [
+        "a host=a.example,b.b.example",
+        "a weight=7",
+        "a ttl=300",
+        "a autoscaler=web",
+        "a weight=0 ttl=5 autoscaler=web",
+    ] {
         assert_round_trip(Some(&service(text)), &[]);
     }
 }

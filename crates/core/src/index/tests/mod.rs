@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use super::*;
-use crate::model::{ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Load, Port, Protocol, Service};
+use crate::model::{
+    AutoscalerAnnotation, ClusterAddress, Endpoint, EndpointSlice, Exposure, Label, Port, Protocol, Service,
+};
 
 mod exports;
 pub mod hosts;
@@ -35,7 +37,7 @@ fn federated_key(name: &str) -> FederatedKey {
 }
 
 /// Parses a Service: its name, followed by `lb` or `lb=1.1.1.1,2.2.2.2`, `headless`, `noselector`, `port=N`,
-/// `ports=NAME,NAME`, `weight=N`, `ttl=N`, `load=N` or `host=NAME`.
+/// `ports=NAME,NAME`, `weight=N`, `ttl=N`, `autoscaler=NAME` or `host=NAME`.
 pub(super) fn service(text: &str) -> Service {
     let mut words = text.split_whitespace();
     let mut service = Service {
@@ -56,8 +58,8 @@ pub(super) fn service(text: &str) -> Service {
             ("headless", _) => service.cluster_address = ClusterAddress::Headless,
             ("noselector", _) => service.has_selector = false,
             ("weight", weight) => service.overrides.weight = Some(weight.parse().unwrap()),
+            ("autoscaler", name) => service.autoscaler = Some(Box::new(AutoscalerAnnotation::Named(name.into()))),
             ("ttl", ttl) => service.overrides.ttl = Some(ttl.parse().unwrap()),
-            ("load", load) => service.overrides.load = Some(Load::parse(load).unwrap()),
             ("port", number) => service.ports = vec![port(number.parse().unwrap())],
             ("ports", names) => service.ports = named_ports(names),
             _ => panic!("unknown setting {word:?}"),

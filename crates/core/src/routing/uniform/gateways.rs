@@ -119,8 +119,7 @@ impl<'a> RankedGateways<'a> {
             buffer[length] = *gateway;
             length += 1;
         }
-        let UniformRanking { view, loads, .. } = self.ranking;
-        shuffle_group(&mut buffer[..length], count, loads, view.entry.uniform_weight(), draws);
+        shuffle_group(&mut buffer[..length], count, draws);
         &buffer[..length]
     }
 }

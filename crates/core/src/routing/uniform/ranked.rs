@@ -7,7 +7,7 @@ use crate::routing::candidate::UNRESPONSIVE_PENALTY;
 use crate::table::entry::MAX_UNIFORM_CANDIDATES;
 
 /// IPv4 address of a service in one cluster, packed with sort criteria into one number. Lower numbers are preferred. From
-/// the highest bits down, it holds: overload and distance from the client, a flag for an unresponsive API server, the
+/// the highest bits down, it holds: the [band](crate::routing::Band), a flag for an unresponsive API server, the
 /// cluster's position in the service's entry, and the address.
 #[derive(Clone, Copy, Default)]
 pub struct RankedAddress(u64);
@@ -22,7 +22,7 @@ impl RankedAddress {
         RankedAddress(u64::from(distance.number()) << 49 | (index as u64) << 32 | u64::from(address))
     }
 
-    /// Returns the band (preference group): the cluster's distance rank, or a higher number if it is overloaded.
+    /// Returns the band (preference group): the cluster's distance rank, or a higher number if it is held.
     #[inline(always)]
     pub(super) fn band(self) -> u64 {
         self.0 >> 49
@@ -34,16 +34,15 @@ impl RankedAddress {
         self.band() as u8 % DistanceRank::COUNT == DistanceRank::OWN_CLUSTER.number()
     }
 
-    /// Returns the sort key; lower is better. It orders clusters by overload, then distance, then API server
-    /// responsiveness.
+    /// Returns the sort key; lower is better. It orders clusters by band, then by the responsiveness of their API servers.
     #[inline(always)]
     pub(super) fn rank(self) -> u64 {
         self.0 >> 48
     }
 
-    /// Marks the cluster as overloaded, so that its address sorts behind those of all clusters that are not.
+    /// Marks a cluster in which most services became unready at once, so that its address sorts behind the others.
     #[inline(always)]
-    pub(super) fn overloaded(self) -> RankedAddress {
+    pub(super) fn held(self) -> RankedAddress {
         RankedAddress(self.0 | u64::from(DistanceRank::COUNT) << 49)
     }
 
@@ -76,7 +75,7 @@ pub(super) fn band_length(ranked: &[RankedAddress], from: usize) -> usize {
     equal_prefix_length(ranked, from, RankedAddress::band)
 }
 
-/// Returns the number of addresses from index `from` on that are equal in distance, overload and responsiveness.
+/// Returns the number of addresses from index `from` on that are equal in band and responsiveness.
 #[inline(always)]
 pub(super) fn group_length(ranked: &[RankedAddress], from: usize) -> usize {
     equal_prefix_length(ranked, from, RankedAddress::rank)

@@ -5,11 +5,11 @@ use std::num::NonZero;
 use super::facts::StoredFacts;
 use super::{
     ADDRESSES_AT, AddressSpan, AddressSpans, CANDIDATE_OCTETS, CLUSTER_AT, COUNTS_AT, DRAIN_SHARE_AT, FACTS_AT,
-    FLAGS_AT, GROUP_AT, HEALTH_AT, PORTS_AT, ROUTING_FLAGS_AT, SHED_SHARE_AT, SUSPECTS_AT, UNREADY, WEIGHT_AT, u16_at,
-    u32_at,
+    FLAGS_AT, GROUP_AT, HEALTH_AT, PASSES_AT, PORTS_AT, ROUTING_FLAGS_AT, SUSPECTS_AT, TAKES_AT, WEIGHT_AT,
+    WEIGHT_PERCENT_AT, u16_at, u32_at,
 };
 use crate::ladder::{Facts, Pods};
-use crate::load::Shedding;
+use crate::load::LoadShares;
 use crate::location::{DistanceRank, Proximity};
 use crate::model::{ClusterId, Health};
 
@@ -33,9 +33,8 @@ pub(crate) mod flag {
     pub const NAME_TOO_LONG: u8 = 1 << 3;
     /// Flag of a candidate whose Service has `clusterIP: None`.
     pub const HEADLESS: u8 = 1 << 4;
-    /// Flag of a candidate whose service is overloaded in this cluster, see
-    /// [`Shedding::overloaded`](crate::load::Shedding::overloaded).
-    pub const OVERLOADED: u8 = 1 << 5;
+    /// Flag of a candidate whose [load shares](super::CandidateEntry::load_shares) follow from an autoscaler.
+    pub const AUTOSCALED: u8 = 1 << 5;
     /// Flag of a candidate that stands for a cluster's ServiceImport (Multi-Cluster Services API). Clients inside that
     /// cluster get only this candidate in their answers. All other clients never get it.
     pub const IMPORT: u8 = 1 << 6;
@@ -87,25 +86,6 @@ impl Place {
         let [weight_low, weight_high] = self.weight.to_le_bytes();
         let [group_low, group_high] = self.group.to_le_bytes();
         [weight_low, weight_high, group_low, group_high, self.flags]
-    }
-}
-
-/// Readiness and load shedding of a service in one cluster. They change while the Service object stays the same.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct RuntimeState {
-    pub ready: bool,
-    /// Load shedding (moving answers to other clusters) caused by the reported load of this service in this cluster.
-    pub shedding: Shedding,
-}
-
-impl RuntimeState {
-    /// Packs the state into the 16 bits that the compact layout stores. 0 means ready and not shedding load.
-    pub(super) fn to_bits(self) -> u16 {
-        self.shedding.to_bits() | if self.ready { 0 } else { UNREADY }
-    }
-
-    pub(super) fn from_bits(bits: u16) -> RuntimeState {
-        RuntimeState { ready: bits & UNREADY == 0, shedding: Shedding::from_bits(bits) }
     }
 }
 
@@ -170,14 +150,18 @@ impl CandidateEntry {
         self.fields[FLAGS_AT]
     }
 
-    /// Returns the load shedding (moving answers to other clusters) that results from this candidate's reported load.
+    /// Returns the shares with which the load of the name's Services moves clients.
     #[inline]
-    pub fn shedding(self) -> Shedding {
-        Shedding { fraction: self.fields[SHED_SHARE_AT], overloaded: self.has(flag::OVERLOADED) }
+    pub fn load_shares(self) -> LoadShares {
+        let passes = self.fields[PASSES_AT];
+        let takes = self.fields[TAKES_AT];
+        LoadShares { passes, takes, is_autoscaled: self.has(flag::AUTOSCALED) }
     }
 
-    pub(super) fn state(self) -> RuntimeState {
-        RuntimeState { ready: self.is_ready(), shedding: self.shedding() }
+    /// Returns the value of the annotation `signpost.dev/weight`, from 0 to 100.
+    #[inline]
+    pub fn weight_percent(self) -> u8 {
+        self.fields[WEIGHT_PERCENT_AT]
     }
 
     /// Reports whether the candidate's load balancer needs special handling, for example because addresses are
@@ -273,7 +257,7 @@ impl CandidateEntry {
         for probes in [&mut facts.ipv4, &mut facts.ipv6].into_iter().flatten() {
             *probes = Health::Down.into();
         }
-        self.fields[FACTS_AT..].copy_from_slice(&StoredFacts::new(&facts).0.to_le_bytes());
+        self.fields[FACTS_AT..TAKES_AT].copy_from_slice(&StoredFacts::new(&facts).0.to_le_bytes());
         self.fields[FLAGS_AT] &= !flag::PODS;
         // All addresses are down now, so none is suspect.
         self.fields[SUSPECTS_AT..GROUP_AT].fill(0);

@@ -1,14 +1,12 @@
-//! Conversion of entries to the compact layout, and changes of their states. The parent module describes the layouts.
+//! Conversion of entries to the compact layout, and changes of their readiness. The parent module describes the layouts.
 
 use super::candidate::ingress_flag;
 use super::{
-    CANDIDATE_COUNT_AT, CANDIDATE_OCTETS, COUNTS_AT, CandidateEntry, FACTS_AT, FLAGS_AT, GROUP_AT, GatewaySpans,
-    HEALTH_AT, INGRESS_DOWN, KIND_AT, MAX_UNIFORM_CANDIDATES, RuntimeState, SERVICE, SUSPECTS_AT, ServiceEntry,
-    UNIFORM_SERVICE, UNLISTED, UNREADY, WITH_GATEWAYS, WITH_GROUPS, WITH_SHARE_ENTRIES, WITH_STATES, WITH_UNREADY,
-    flag, routing_flag,
+    CANDIDATE_COUNT_AT, CANDIDATE_OCTETS, CandidateEntry, FACTS_AT, GROUP_AT, GatewaySpans, HEALTH_AT, INGRESS_DOWN,
+    KIND_AT, MAX_UNIFORM_CANDIDATES, SERVICE, SUSPECTS_AT, ServiceEntry, TAKES_AT, UNIFORM_SERVICE, UNLISTED, UNREADY,
+    WITH_GATEWAYS, WITH_GROUPS, WITH_SHARE_ENTRIES, WITH_STATES, flag, routing_flag,
 };
 use crate::ladder::{Family, Rank};
-use crate::load::Shedding;
 use crate::model::ClusterId;
 use crate::table::map::name_end;
 
@@ -65,19 +63,18 @@ impl ServiceEntry<'_> {
         self.candidates().filter(move |candidate| candidate.group() == group)
     }
 
-    /// Writes this entry, followed by one for each of `members` that can be drawn. Returns false if load changes their shares.
+    /// Writes this entry, followed by one for each of `members` that can be drawn. Returns false if they do not fit.
     fn write_share_entries(self, members: impl Iterator<Item = CandidateEntry> + Clone, octets: &mut Vec<u8>) -> bool {
         octets.extend_from_slice(self.0);
         octets[KIND_AT] |= WITH_SHARE_ENTRIES;
         let mut shares = Vec::new();
-        for member in members.clone().filter(works) {
+        for member in members.filter(works) {
             shares.push([member.weight().to_le_bytes(), (octets.len() as u16).to_le_bytes()]);
             self.append_compact(std::iter::once(member), octets);
         }
         octets.extend_from_slice(shares.as_flattened().as_flattened());
         octets.push(shares.len() as u8);
         octets.len() <= usize::from(u16::MAX)
-            && members.into_iter().all(|member| member.shedding() == Shedding::default())
     }
 
     /// Appends an entry of the compact layout that has only `members`, which must be uniform.
@@ -157,26 +154,21 @@ impl ServiceEntry<'_> {
             }
             _ => false,
         };
-        let has_simple_routing = fits_state
-            && !member.has_routing_flag(routing_flag::FIXED)
-            && (member.drain_share() == 0 || !self.has_groups());
-        let has_simple_flags = member.flags() & !flag::OVERLOADED == flag::EXPOSED;
+        let has_simple_routing =
+            fits_state && !member.has_routing_flag(routing_flag::FIXED) && member.drain_share() == 0;
+        let has_simple_flags = member.flags() == flag::EXPOSED;
         let has_same_ports = member.ports_at() == model.ports_at();
         let has_same_families = member.counts().map(|count| count > 0) == model.counts().map(|count| count > 0);
         has_simple_addresses && has_simple_routing && has_simple_flags && has_same_ports && has_same_families
     }
 
-    /// Copies this entry to `octets`, letting `change` update the readiness and load shedding of each cluster.
-    pub(in crate::table) fn write_with_states(
-        self,
-        octets: &mut Vec<u8>,
-        change: impl Fn(ClusterId, &mut RuntimeState),
-    ) {
+    /// Copies this entry to `octets`, with another readiness for `cluster`.
+    pub(in crate::table) fn write_with_readiness(self, octets: &mut Vec<u8>, cluster: ClusterId, ready: bool) {
         octets.clear();
         if self.is_compact() && !self.has_groups() {
             octets.extend_from_slice(&self.0[..self.compact_states_at()]);
-            octets[KIND_AT] &= !(WITH_STATES | WITH_UNREADY);
-            let states = self.candidates().map(|candidate| changed_state(candidate, &change).to_bits());
+            octets[KIND_AT] &= !WITH_STATES;
+            let states = self.candidates().map(|candidate| readiness_state(new_readiness(candidate, cluster, ready)));
             let flags = append_compact_states(octets, states);
             octets[KIND_AT] |= flags;
             octets.extend_from_slice(&self.0[self.uniform_ports().offset..]);
@@ -193,11 +185,8 @@ impl ServiceEntry<'_> {
         octets[KIND_AT] &= !WITH_SHARE_ENTRIES;
         let fields = octets[entry.candidates_at()..].chunks_exact_mut(CANDIDATE_OCTETS);
         for (candidate, fields) in entry.candidates().zip(fields) {
-            let RuntimeState { ready, shedding: Shedding { fraction, overloaded } } = changed_state(candidate, &change);
-            let mut flags = candidate.flags() & !flag::OVERLOADED;
-            flags |= if overloaded { flag::OVERLOADED } else { 0 };
-            fields[FLAGS_AT..COUNTS_AT].copy_from_slice(&[flags, fraction]);
-            fields[FACTS_AT..].copy_from_slice(&candidate.stored_facts().with_readiness(ready).0.to_le_bytes());
+            let facts = candidate.stored_facts().with_readiness(new_readiness(candidate, cluster, ready));
+            fields[FACTS_AT..TAKES_AT].copy_from_slice(&facts.0.to_le_bytes());
         }
 
         // Another group may be active now.
@@ -208,19 +197,22 @@ impl ServiceEntry<'_> {
     }
 }
 
-/// Returns the state of a candidate after `change`.
-fn changed_state(candidate: CandidateEntry, change: &impl Fn(ClusterId, &mut RuntimeState)) -> RuntimeState {
-    let mut state = candidate.state();
-    // A ServiceImport does not stand for the cluster's own Service, so the state of that Service does not apply.
-    if !candidate.has(flag::IMPORT) {
-        change(candidate.cluster(), &mut state);
-    }
-    state
+/// Returns the readiness of a candidate after that of `cluster` has changed to `ready`.
+fn new_readiness(candidate: CandidateEntry, cluster: ClusterId, ready: bool) -> bool {
+    // A ServiceImport does not stand for the cluster's own Service, so the readiness of that Service does not apply.
+    if candidate.cluster() == cluster && !candidate.has(flag::IMPORT) { ready } else { candidate.is_ready() }
+}
+
+/// Returns the state in the compact layout that has only a cluster's readiness.
+fn readiness_state(ready: bool) -> u8 {
+    if ready { 0 } else { UNREADY }
 }
 
 /// Reports whether the candidate keeps its whole entry from the fast path.
 fn needs_full_path(candidate: CandidateEntry) -> bool {
-    candidate.has(flag::IMPORT) || candidate.has_routing_flag(routing_flag::OVERRIDDEN | routing_flag::CLIENT_RULES)
+    candidate.has(flag::IMPORT)
+        || candidate.has_routing_flag(routing_flag::OVERRIDDEN | routing_flag::CLIENT_RULES)
+        || candidate.load_shares().has_effect()
 }
 
 /// Returns the member whose weight and ports the compact layout stores for all: the first that works, or else the first.
@@ -234,8 +226,8 @@ fn plain_weight(candidate: CandidateEntry) -> Option<u16> {
 }
 
 /// Returns the state that the compact layout stores for `member`. A failure is only marked if the [`model_member`] works.
-fn compact_state(member: CandidateEntry, model: CandidateEntry) -> u16 {
-    let state = member.state().to_bits();
+fn compact_state(member: CandidateEntry, model: CandidateEntry) -> u8 {
+    let state = readiness_state(member.is_ready());
     if !works(&model) {
         return state;
     }
@@ -256,18 +248,13 @@ fn has_failures(mut members: impl Iterator<Item = CandidateEntry> + Clone) -> bo
     members.any(|member| member.stored_facts().has_more_than_readiness() || Some(member.weight()) != weight)
 }
 
-/// Appends readiness and load shedding of each cluster to a compact entry, unless all are ready and shed no load. Returns
-/// the flags for the entry's `kind`.
-fn append_compact_states(octets: &mut Vec<u8>, states: impl Iterator<Item = u16>) -> u8 {
+/// Appends the state of each cluster to a compact entry, unless all are 0. Returns the flag for the entry's `kind`.
+fn append_compact_states(octets: &mut Vec<u8>, states: impl Iterator<Item = u8>) -> u8 {
     let at = octets.len();
-    let mut any = 0;
-    for state in states {
-        octets.extend_from_slice(&state.to_le_bytes());
-        any |= state;
-    }
-    if any == 0 {
+    octets.extend(states);
+    if octets[at..].iter().all(|state| *state == 0) {
         octets.truncate(at);
         return 0;
     }
-    WITH_STATES | if any & (UNREADY | INGRESS_DOWN) == 0 { 0 } else { WITH_UNREADY }
+    WITH_STATES
 }

@@ -10,12 +10,12 @@ use super::port_comparison::PortComparison;
 use super::ports::{DISTINCT_NAMES, PORT_COUNT, STARTING, WITH_BINDINGS};
 use super::{
     ADDRESSES_AT, CANDIDATE_OCTETS, CLUSTER_AT, CandidateEntry, FACTS_AT, FLAGS_AT, GROUP_AT, HEALTH_AT, KIND_AT,
-    PORTS_AT, Place, ROUTING_FLAGS_AT, SERVICE, SERVICE_WITH_SHARED_ADDRESSES, ServiceEntry, ServiceSettings, UNLISTED,
-    WEIGHT_AT, WITH_GROUPS, WITH_SETTINGS, encode_limits, flag, routing_flag,
+    PORTS_AT, Place, ROUTING_FLAGS_AT, SERVICE, SERVICE_WITH_SHARED_ADDRESSES, ServiceEntry, ServiceSettings, TAKES_AT,
+    UNLISTED, WEIGHT_AT, WITH_GROUPS, WITH_SETTINGS, encode_limits, flag, routing_flag,
 };
 use crate::dns::names::Name;
 use crate::ladder::Facts;
-use crate::load::Shedding;
+use crate::load::LoadShares;
 use crate::model::{ClusterId, Label, Port, ServiceBinding};
 use crate::table::map::{NameKey, append_head};
 
@@ -29,9 +29,11 @@ pub(in crate::table) struct CandidateParts<'a> {
     pub other_places: &'a [Place],
     /// Share of answers that a gradual drain of the service has moved away, in 255ths.
     pub drain_share: u8,
-    /// Flag bits of this cluster's service, except [`flag::PODS`] and [`flag::OVERLOADED`], which the encoder sets.
+    /// Flag bits of this cluster's service, except [`flag::PODS`] and [`flag::AUTOSCALED`], which the encoder sets.
     pub flags: u8,
-    pub shedding: Shedding,
+    pub load: LoadShares,
+    /// Value of the annotation `signpost.dev/weight`, which `place` already includes.
+    pub weight_percent: u8,
     /// Facts for clients that get the ingress addresses. Those that follow from `place` are ignored.
     pub facts: Facts,
     /// Numbers of suspect IPv4 and IPv6 addresses. They are the last of their family in `ingress`.
@@ -156,9 +158,9 @@ impl Encoder {
         let fields = &mut self.octets[start..start + CANDIDATE_OCTETS];
         fields[CLUSTER_AT..WEIGHT_AT].copy_from_slice(&parts.cluster.0.to_le_bytes());
         fields[WEIGHT_AT..FLAGS_AT].copy_from_slice(&parts.place.weight.to_le_bytes());
-        let Shedding { fraction, overloaded } = parts.shedding;
-        flags |= if overloaded { flag::OVERLOADED } else { 0 };
-        fields[FLAGS_AT..PORTS_AT].copy_from_slice(&[flags, fraction, ingress_v4, ingress_v6, cluster_v4, cluster_v6]);
+        let LoadShares { passes, takes, is_autoscaled } = parts.load;
+        flags |= if is_autoscaled { flag::AUTOSCALED } else { 0 };
+        fields[FLAGS_AT..PORTS_AT].copy_from_slice(&[flags, passes, ingress_v4, ingress_v6, cluster_v4, cluster_v6]);
         fields[PORTS_AT..ADDRESSES_AT].copy_from_slice(&ports.to_le_bytes());
         fields[ADDRESSES_AT..HEALTH_AT].copy_from_slice(&at.to_le_bytes());
         let [suspect4, suspect6] = parts.suspect_counts;
@@ -176,7 +178,8 @@ impl Encoder {
             suspect4.min(ingress_v4),
             suspect6.min(ingress_v6),
         ]);
-        fields[FACTS_AT..].copy_from_slice(&StoredFacts::new(&parts.facts).0.to_le_bytes());
+        fields[FACTS_AT..TAKES_AT].copy_from_slice(&StoredFacts::new(&parts.facts).0.to_le_bytes());
+        fields[TAKES_AT..].copy_from_slice(&[takes, parts.weight_percent]);
 
         for (rule, place) in self.client_rules.iter_mut().zip(parts.other_places) {
             rule.extend_from_slice(&place.to_octets());
