@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
+use std::io::Cursor;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -60,7 +61,7 @@ fn main() -> ExitCode {
     let locate = |known: NetworkInfo| Some(GeoLocation { coordinates: known.coordinates, ..GeoLocation::default() });
 
     let start = Instant::now();
-    let places = match read_database(&file, locate) {
+    let places = match read_database(Cursor::new(&file), locate) {
         Ok(places) => places,
         Err(error) => {
             eprintln!("location_lookup: {error}");
@@ -68,14 +69,14 @@ fn main() -> ExitCode {
         }
     };
     let read = start.elapsed();
-    let found = places.len();
+    let found = places.network_count();
     let clusters = REGIONS.iter().map(|region| test_support::cluster(region, region)).collect();
     let mut server =
         TestServer::new(test_support::config(clusters), "@ SOA ns1 hostmaster 1 3600 600 86400 180\n@ NS ns1\n");
     let start = Instant::now();
     let geo_map = GeoMap::new(&server.config, Vec::new(), vec![places]);
     let built = start.elapsed();
-    println!("{count} networks ({found} leaves in a file of {:.1} MB), {CITIES} locations", file.len() as f64 / 1e6);
+    println!("{count} networks ({found} ranges in a file of {:.1} MB), {CITIES} locations", file.len() as f64 / 1e6);
     println!("read the file:                {:>7.0} ms", milliseconds(read));
     println!("build:                        {:>7.0} ms", milliseconds(built));
     println!("orders of 8 clusters:         {:>7}", geo_map.client_orderings().orderings().count());

@@ -123,7 +123,7 @@ fn store(mut body: impl Read, file: &Path) -> Result<u64, Box<dyn Error>> {
     let mut replacement = FileReplacement::begin(file, PRIVATE)?;
     let size = io::copy(&mut content.take(MAX_DATABASE_SIZE), &mut replacement)?;
     // A database ends with its metadata, so a truncated one is invalid.
-    if sample_records(&fs::read(replacement.draft())?)?.keys.is_empty() {
+    if sample_records(fs::File::open(replacement.draft())?)?.keys.is_empty() {
         return Err("the database has no records".into());
     }
     replacement.finish()?;

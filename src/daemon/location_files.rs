@@ -10,14 +10,13 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use signpost_core::location::{
-    DatabaseError, GeoCode, GeoLocation, NetworkInfo, PlaceFileError, RecordSample, RoundTrips,
-    cloud_region_coordinates, distance_ranks, find_in_database, parse_latency_file, parse_place_file, read_database,
-    sample_records,
+    DatabaseError, GeoCode, GeoLocation, NetworkInfo, PlaceFileError, RecordSample, RoundTrips, SiteRanker,
+    cloud_region_coordinates, find_in_database, parse_latency_file, parse_place_file, read_database, sample_records,
 };
 use signpost_core::model::Region;
 use signpost_core::model::count_of;
 use signpost_core::settings::{Config, Database, PlaceList};
-use signpost_core::table::{GeoLayer, GeoMap, GeoMapPublisher, cluster_clients, inline_places};
+use signpost_core::table::{DatabaseLayer, GeoLayer, GeoMap, GeoMapPublisher, cluster_clients, inline_places};
 use tokio::sync::oneshot;
 use tokio::task::block_in_place;
 use tracing::{info, warn};
@@ -220,13 +219,13 @@ impl LocationFilesReader {
 
     /// Returns the prefixes of a database with their locations, or `None` if it is unusable. A database without locations
     /// is usable, but gets a [warning](LocationFileError::is_warning) in `errors`.
-    fn read_database_file(&mut self, database: &Database, config: &Config) -> Option<GeoLayer> {
+    fn read_database_file(&mut self, database: &Database, config: &Config) -> Option<DatabaseLayer> {
         let path = database.file.clone();
-        let outcome = match read_limited(&path, MAX_DATABASE_SIZE) {
-            Ok(bytes) => {
-                let networks = parse_networks(&bytes, database, config);
-                if networks.as_ref().is_ok_and(Vec::is_empty) {
-                    let sample = sample_records(&bytes).unwrap_or_default();
+        let outcome = match open_limited(&path, MAX_DATABASE_SIZE) {
+            Ok(file) => {
+                let networks = parse_networks(&file, database, config);
+                if networks.as_ref().is_ok_and(|layer| layer.network_count() == 0) {
+                    let sample = sample_records(&file).unwrap_or_default();
                     self.errors.push(LocationFileError::NoLocations { path: path.clone(), sample });
                 }
                 networks.map_err(|error| LocationFileError::Database { path, error })
@@ -240,35 +239,34 @@ impl LocationFilesReader {
 
 /// Returns the networks of a database. Cities with the same order of the clusters get the coordinates of the first one, so
 /// that their networks can be joined. A database of cities would otherwise need gigabytes.
-fn parse_networks(bytes: &[u8], database: &Database, config: &Config) -> Result<GeoLayer, DatabaseError> {
+fn parse_networks(file: &File, database: &Database, config: &Config) -> Result<DatabaseLayer, DatabaseError> {
     let needs_codes = config.client_selectors().iter().any(|selector| selector.has_codes());
-    let sites = config.cluster_sites();
-    let distances = config.location.region_distances();
+    let ranker = SiteRanker::new(&config.cluster_sites(), config.location.region_distances());
     let mut first_with_ranks = HashMap::new();
-    read_database(bytes, |network| {
+    read_database(file, |network| {
         let mut location =
             if needs_codes { location_with_codes(network, database)? } else { network_location(network, database)? };
         if let Some(coordinates) = location.coordinates {
-            let ranks = distance_ranks(&location, &sites, &distances);
-            location.coordinates = Some(*first_with_ranks.entry(ranks).or_insert(coordinates));
+            location.coordinates = Some(*first_with_ranks.entry(ranker.ranks(&location)).or_insert(coordinates));
         }
         Some(location)
     })
 }
 
 /// Returns a warning for each kind of code (country, continent) that `clients` uses and none of the `databases` has.
-fn missing_codes(config: &Config, databases: &[GeoLayer]) -> Vec<LocationFileError> {
+fn missing_codes(config: &Config, databases: &[DatabaseLayer]) -> Vec<LocationFileError> {
     let mut warnings = Vec::new();
     if databases.is_empty() {
         return warnings;
     }
     let selectors = config.client_selectors();
     let uses_countries = selectors.iter().any(|selector| !selector.countries.is_empty());
-    if uses_countries && databases.iter().flatten().all(|(_, location)| location.country.is_none()) {
+    if uses_countries && databases.iter().flat_map(DatabaseLayer::values).all(|location| location.country.is_none()) {
         warnings.push(LocationFileError::NoCodes("countries"));
     }
     let uses_continents = selectors.iter().any(|selector| !selector.continents.is_empty());
-    if uses_continents && databases.iter().flatten().all(|(_, location)| location.continent.is_none()) {
+    if uses_continents && databases.iter().flat_map(DatabaseLayer::values).all(|location| location.continent.is_none())
+    {
         warnings.push(LocationFileError::NoCodes("continents"));
     }
     warnings
@@ -359,9 +357,9 @@ fn cluster_places(config: &Config) -> impl Iterator<Item = SourcedLocation> {
 
 fn find_in_databases(config: &Config, address: IpAddr) -> Option<SourcedLocation> {
     config.location.databases.iter().find_map(|database| {
-        let bytes = read_limited(&database.file, MAX_DATABASE_SIZE).ok()?;
+        let file = open_limited(&database.file, MAX_DATABASE_SIZE).ok()?;
         let (prefix, location) =
-            find_in_database(&bytes, address, |network| network_location(network, database)).ok()??;
+            find_in_database(file, address, |network| network_location(network, database)).ok()??;
         Some((prefix, location, database.file.display().to_string()))
     })
 }
@@ -421,22 +419,22 @@ fn location_with_codes(network: NetworkInfo<'_>, database: &Database) -> Option<
 }
 
 fn read_text(path: &Path) -> io::Result<String> {
-    let bytes = read_limited(path, MAX_PLACE_FILE_SIZE)?;
+    let mut bytes = Vec::new();
+    open_limited(path, MAX_PLACE_FILE_SIZE)?.take(MAX_PLACE_FILE_SIZE).read_to_end(&mut bytes)?;
     String::from_utf8(bytes).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "not UTF-8"))
 }
 
-fn read_limited(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+/// Opens a regular file of at most `limit` bytes.
+fn open_limited(path: &Path, limit: u64) -> io::Result<File> {
     let file = File::open(path)?;
     let metadata = file.metadata()?;
     if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    let mut bytes = Vec::with_capacity(metadata.len().min(limit) as usize);
-    file.take(limit + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > limit {
+    if metadata.len() > limit {
         return Err(io::Error::other(format!("larger than {limit} bytes")));
     }
-    Ok(bytes)
+    Ok(file)
 }
 
 /// Reads all location files on a thread with low priority. Returns `None` if the thread cannot be started.

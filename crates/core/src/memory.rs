@@ -35,11 +35,10 @@ pub fn prefer_huge_pages<T>(memory: &mut [MaybeUninit<T>]) {
     );
 }
 
-/// Converts `values` to a boxed slice, and asks the kernel to move a large slice to huge pages (needs Linux 6.1). The move
+/// Asks the kernel to move a large slice to huge pages (needs Linux 6.1). The move
 /// is needed because the allocator often reuses memory that already consists of normal pages.
-pub fn into_huge_pages<T>(values: Vec<T>) -> Box<[T]> {
-    let mut values = values.into_boxed_slice();
-    if size_of_val(&*values) > HUGE_PAGE_SIZE {
+pub fn move_to_huge_pages<T>(values: &mut [T]) {
+    if size_of_val(values) > HUGE_PAGE_SIZE {
         // Includes the huge pages at both ends, which also contain neighbouring memory.
         let Range { start, end } = values.as_mut_ptr_range();
         advise(
@@ -49,7 +48,6 @@ pub fn into_huge_pages<T>(values: Vec<T>) -> Box<[T]> {
             Advice::MoveToHugePages,
         );
     }
-    values
 }
 
 /// Makes the allocator merge each small block with its free neighbours immediately. Call it at the start,

@@ -1,5 +1,7 @@
 //! Coordinates and distances on the Earth's surface.
 
+use std::hash::{Hash, Hasher};
+
 /// Mean radius of the Earth in kilometres (IUGG).
 const EARTH_RADIUS: f64 = 6_371.0;
 
@@ -44,6 +46,38 @@ impl Coordinates {
         let square = north.sin().powi(2) + here.cos() * there.cos() * east.sin().powi(2);
         // The result is at most 20,015, half of the circumference.
         (2.0 * EARTH_RADIUS * square.sqrt().min(1.0).asin()).round() as u32
+    }
+}
+
+// Coordinates are never NaN.
+impl Eq for Coordinates {}
+
+impl Hash for Coordinates {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        // Adding 0 gives the equal numbers 0 and -0 the same bits.
+        ((self.latitude + 0.0).to_bits(), (self.longitude + 0.0).to_bits()).hash(state);
+    }
+}
+
+/// Position in kilometres from the centre of the Earth.
+#[derive(Clone, Copy)]
+pub(super) struct Point([f64; 3]);
+
+impl From<Coordinates> for Point {
+    fn from(Coordinates { latitude, longitude }: Coordinates) -> Point {
+        let (north, radius) = latitude.to_radians().sin_cos();
+        let (east, front) = longitude.to_radians().sin_cos();
+        Point([radius * front, radius * east, north].map(|part| EARTH_RADIUS * part))
+    }
+}
+
+impl Point {
+    /// Returns the length in kilometres of the straight line to `other`. It grows with the distance on the surface, but never
+    /// faster, and it is much cheaper to compute.
+    #[inline]
+    pub fn chord_to(self, other: Point) -> f64 {
+        let [x, y, z] = [0, 1, 2].map(|axis| self.0[axis] - other.0[axis]);
+        (x * x + y * y + z * z).sqrt()
     }
 }
 

@@ -1,89 +1,149 @@
-//! Combination of several lists of address prefixes (layers). Earlier layers take precedence over later ones.
+//! Sources of client locations (layers), and their combination. Earlier layers take precedence over later ones.
+//!
+//! A database of cities has millions of ranges, but few different values. So a layer stores its ranges once and packed, and
+//! layers are combined while they are read.
 
-use std::net::IpAddr;
+use std::sync::Arc;
 
 use ipnet::IpNet;
 
-/// First and last address of a network, as numbers.
-type AddressRange = (u128, u128);
+use super::ranges::{Family, PackedRanges, ValueRange, flatten};
 
-/// Merges lists of IP prefixes (layers, such as GeoIP databases) into one list for longest-prefix matching. Earlier layers
-/// take precedence, so prefixes that they cover completely are dropped. If a layer contains equal prefixes, the last one
-/// counts.
-pub fn merge_layers<T>(layers: impl IntoIterator<Item = Vec<(IpNet, T)>>) -> Vec<(IpNet, T)> {
-    let mut all: Vec<(IpNet, T)> = Vec::new();
-    // Addresses of the earlier layers, for IPv4 and for IPv6.
-    let mut covered = [Vec::new(), Vec::new()];
-    for layer in layers {
-        let before = all.len();
-        all.extend(layer.into_iter().filter(|(net, _)| !contains(&covered[family(net)], range_of(net))));
-        for (net, _) in &all[before..] {
-            covered[family(net)].push(range_of(net));
+/// Values for some addresses, from one source such as a GeoIP database.
+#[derive(Debug, Clone)]
+pub struct Layer<T> {
+    /// Ranges by [`Family`]. Their numbers are indices in `entries`.
+    ranges: Arc<[PackedRanges; 2]>,
+    /// Values of the ranges. The first entry is for addresses without a value.
+    entries: Vec<Entry<T>>,
+}
+
+#[derive(Debug, Clone)]
+struct Entry<T> {
+    value: Option<T>,
+    /// Number of prefixes or ranges that have this entry.
+    networks: u32,
+}
+
+impl<T> Layer<T> {
+    /// Builds a layer in which an address has the value of its longest prefix. Of equal prefixes, the last one counts.
+    /// IPv4-mapped ones count as IPv4.
+    pub fn from_prefixes(prefixes: impl IntoIterator<Item = (IpNet, T)>) -> Layer<T> {
+        let mut builder = LayerBuilder::new();
+        let families = flatten(prefixes.into_iter().map(|(net, value)| (net, builder.add_value(value))));
+        for (family, ranges) in Family::ALL.into_iter().zip(families) {
+            for range in ranges {
+                builder.add_range(family, range);
+            }
         }
-        for ranges in &mut covered {
-            merge_ranges(ranges);
+        // Each prefix counts once, whether longer ones divide or hide it.
+        for entry in &mut builder.entries {
+            entry.networks = 1;
+        }
+        builder.finish()
+    }
+
+    /// Returns a layer with the same ranges and other values. Ranges for which `convert` returns `None` have no value in it.
+    pub fn filter_map<U>(&self, mut convert: impl FnMut(&T) -> Option<U>) -> Layer<U> {
+        let mut entries = Vec::with_capacity(self.entries.len());
+        for entry in &self.entries {
+            entries.push(Entry { value: entry.value.as_ref().and_then(&mut convert), networks: entry.networks });
+        }
+        Layer { ranges: self.ranges.clone(), entries }
+    }
+
+    pub fn values(&self) -> impl Iterator<Item = &T> {
+        self.entries.iter().filter_map(|entry| entry.value.as_ref())
+    }
+
+    /// Returns the number of prefixes with a value. In a database, adjacent networks with the same value count as one.
+    pub fn network_count(&self) -> usize {
+        self.entries.iter().filter(|entry| entry.value.is_some()).map(|entry| entry.networks as usize).sum()
+    }
+
+    pub(super) fn ranges(&self, family: Family) -> impl Iterator<Item = ValueRange<Option<&T>>> {
+        let numbered = self.ranges[family as usize].iter();
+        numbered
+            .map(|ValueRange { first, value }| ValueRange { first, value: self.entries[value as usize].value.as_ref() })
+    }
+}
+
+/// Builder of a [`Layer`] from ranges in ascending order.
+pub(super) struct LayerBuilder<T> {
+    ranges: [PackedRanges; 2],
+    entries: Vec<Entry<T>>,
+}
+
+impl<T> LayerBuilder<T> {
+    pub fn new() -> LayerBuilder<T> {
+        LayerBuilder { ranges: Default::default(), entries: vec![Entry { value: None, networks: 0 }] }
+    }
+
+    /// Returns the number by which ranges refer to `value`. The number 0 stands for no value.
+    pub fn add_value(&mut self, value: T) -> u32 {
+        self.entries.push(Entry { value: Some(value), networks: 0 });
+        self.entries.len() as u32 - 1
+    }
+
+    /// Appends a range. The first one of each family must start at the address 0.
+    #[inline]
+    pub fn add_range(&mut self, family: Family, range: ValueRange<u32>) {
+        if self.ranges[family as usize].push(range) {
+            self.entries[range.value as usize].networks += 1;
         }
     }
-    all
-}
 
-fn family(net: &IpNet) -> usize {
-    usize::from(matches!(net, IpNet::V6(_)))
-}
-
-fn range_of(net: &IpNet) -> AddressRange {
-    (to_number(net.network()), to_number(net.broadcast()))
-}
-
-fn to_number(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => address.to_bits().into(),
-        IpAddr::V6(address) => address.to_bits(),
+    pub fn finish(mut self) -> Layer<T> {
+        for ranges in &mut self.ranges {
+            ranges.shrink_to_fit();
+        }
+        Layer { ranges: Arc::new(self.ranges), entries: self.entries }
     }
 }
 
-/// Sorts the ranges and joins those that overlap or touch.
-fn merge_ranges(ranges: &mut Vec<AddressRange>) {
-    ranges.sort_unstable();
-    ranges.dedup_by(|(next_first, next_last), (_, kept_last)| {
-        let touches = kept_last.checked_add(1).is_none_or(|behind| *next_first <= behind);
-        if touches {
-            *kept_last = (*kept_last).max(*next_last);
+/// Returns the ranges in which each address has the value of the first layer that has one for it, or else `default`.
+/// Neighbours have different values.
+pub(super) fn overlay<V: Copy + PartialEq>(
+    layers: &[Layer<V>],
+    family: Family,
+    default: V,
+) -> impl Iterator<Item = ValueRange<V>> {
+    // Each layer has its value at the address `next_start`, and its ranges from that address on.
+    let mut cursors = Vec::from_iter(layers.iter().map(|layer| (None, layer.ranges(family).peekable())));
+    let mut next_start = Some(0);
+    let mut last_value = None;
+    std::iter::from_fn(move || {
+        loop {
+            let first = next_start.take()?;
+            let mut found = None;
+            for (value, ranges) in &mut cursors {
+                if ranges.peek().is_some_and(|range| range.first == first) {
+                    *value = ranges.next()?.value.copied();
+                }
+                found = found.or(*value);
+                if let Some(range) = ranges.peek() {
+                    next_start = Some(next_start.map_or(range.first, |start: u128| start.min(range.first)));
+                }
+            }
+            let value = found.unwrap_or(default);
+            if last_value.replace(value) != Some(value) {
+                return Some(ValueRange { first, value });
+            }
         }
-        touches
-    });
-}
-
-/// Reports whether one of the sorted and merged `ranges` contains all addresses from `first` to `last`.
-fn contains(ranges: &[AddressRange], (first, last): AddressRange) -> bool {
-    let behind = ranges.partition_point(|range| range.0 <= first);
-    behind.checked_sub(1).is_some_and(|index| last <= ranges[index].1)
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use proptest::prelude::*;
 
     use super::*;
-
-    fn nets(list: &[&str]) -> Vec<(IpNet, usize)> {
-        list.iter().enumerate().map(|(n, net)| (net.parse().unwrap(), n)).collect()
-    }
-
-    #[test]
-    fn prefixes_covered_by_an_earlier_layer_are_dropped() {
-        let all = merge_layers([
-            nets(&["10.1.0.0/16", "10.2.0.0/16", "10.3.0.0/16", "fd00::/16"]),
-            nets(&["10.0.0.0/8", "10.1.7.0/24", "10.2.0.0/15", "10.1.0.0/16", "::/0", "fd00:1::/32", "0.0.0.0/0"]),
-            nets(&["10.200.0.0/16", "11.0.0.0/8", "255.255.255.255/32", "2001:db8::/32"]),
-        ]);
-        let kept: Vec<String> = all.iter().map(|(net, _)| net.to_string()).collect();
-        let expected = ["10.1.0.0/16", "10.2.0.0/16", "10.3.0.0/16", "fd00::/16", "10.0.0.0/8", "::/0", "0.0.0.0/0"];
-        assert_eq!(kept, expected);
-    }
+    use crate::location::ranges::address_bits;
 
     fn layers() -> impl Strategy<Value = Vec<Vec<(IpNet, u8)>>> {
-        let net = (0u32..64, 26u8..=32, any::<u8>()).prop_map(|(host, bits, value)| {
+        let net = (0u32..64, 26u8..=32, 0u8..8).prop_map(|(host, bits, value)| {
             (IpNet::new(std::net::Ipv4Addr::from_bits(0x0a00_0000 + host).into(), bits).unwrap().trunc(), value)
         });
         prop::collection::vec(prop::collection::vec(net, 0..6), 0..4)
@@ -97,11 +157,14 @@ mod tests {
     proptest! {
         #[test]
         fn the_first_layer_with_a_match_counts(layers in layers()) {
-            let all = merge_layers(layers.clone());
+            let packed = Vec::from_iter(layers.iter().cloned().map(Layer::from_prefixes));
+            let ranges = Vec::from_iter(overlay(&packed, Family::Ipv4, 7));
+            prop_assert!(ranges.is_sorted_by(|a, b| a.first < b.first && a.value != b.value));
             for host in 0..66 {
                 let address = std::net::Ipv4Addr::from_bits(0x0a00_0000 - 1 + host).into();
                 let naive = layers.iter().find_map(|layer| longest(layer, address));
-                prop_assert_eq!(longest(&all, address), naive);
+                let found = ranges.iter().rfind(|range| range.first <= address_bits(address).1);
+                prop_assert_eq!(found.map(|range| range.value), naive.or(Some(7)));
             }
         }
     }

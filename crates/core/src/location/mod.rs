@@ -12,6 +12,7 @@ mod places;
 mod prefixes;
 mod proximity;
 mod range_table;
+mod ranges;
 mod regions;
 mod selectors;
 mod special;
@@ -21,11 +22,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 pub use distance::{Coordinates, CoordinatesError};
 use ipnet::IpNet;
 pub use latency::{RoundTrips, parse_latency_file, ranks_by_time};
-pub use layers::merge_layers;
-pub use mmdb::{DatabaseError, NetworkInfo, RecordSample, find_in_database, read_database, sample_records};
+pub use layers::Layer;
+pub use mmdb::{Damage, DatabaseError, NetworkInfo, RecordSample, find_in_database, read_database, sample_records};
 pub use orderings::{
     ClientOrderings, ClientPosition, ClusterSite, GeoCode, GeoLocation, OTHER_REGION, OrderingId, RegionDistances,
-    UNKNOWN_LOCATION, distance_ranks,
+    SiteRanker, UNKNOWN_LOCATION, distance_ranks,
 };
 pub use places::{PlaceFileError, PlaceLineError, parse_place_file};
 pub use prefixes::{LookupProgress, PrefixMap, SUBNET_BITS};

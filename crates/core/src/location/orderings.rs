@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-
-use super::distance::Coordinates;
+use super::distance::{Coordinates, Point};
+use super::layers::Layer;
 use super::prefixes::{LookupProgress, PrefixMap};
 use super::regions::cloud_region_coordinates;
 use crate::model::{AvailabilityZone, Region};
@@ -25,7 +24,7 @@ pub const OTHER_REGION: u8 = 3;
 pub const MAX_DISTANCE_RANK: u8 = 62;
 
 /// Location of a client or cluster, as far as known.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct GeoLocation {
     pub region: Option<Region>,
     pub availability_zones: Vec<AvailabilityZone>,
@@ -48,7 +47,7 @@ impl GeoLocation {
 }
 
 /// Code of a country (ISO 3166-1) or a continent: two capital letters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GeoCode([u8; 2]);
 
 impl GeoCode {
@@ -128,6 +127,60 @@ pub fn distance_ranks(
     distances.iter().map(|distance| distance.rank(&steps)).collect()
 }
 
+/// Calculator of [`distance_ranks`] that is fast enough for the half million cities of a database.
+pub struct SiteRanker<'a> {
+    sites: Vec<ClusterSite<'a>>,
+    region_distances: RegionDistances<'a>,
+    /// Sites with coordinates, each with its index in `sites`.
+    located: Vec<(usize, Coordinates, Point)>,
+}
+
+impl<'a> SiteRanker<'a> {
+    pub fn new(sites: &[ClusterSite<'a>], region_distances: RegionDistances<'a>) -> SiteRanker<'a> {
+        let mut located = Vec::new();
+        for (index, site) in sites.iter().enumerate() {
+            if let Some(coordinates) = site.region.and_then(|region| region_distances.coordinates(region)) {
+                located.push((index, coordinates, coordinates.into()));
+            }
+        }
+        SiteRanker { sites: sites.to_vec(), region_distances, located }
+    }
+
+    pub fn ranks(&self, location: &GeoLocation) -> Box<[u8]> {
+        match location.coordinates {
+            Some(coordinates) if location.region.is_none() && !self.located.is_empty() => self.ranks_at(coordinates),
+            _ => distance_ranks(location, &self.sites, &self.region_distances),
+        }
+    }
+
+    /// Sorts the sites by their chords. Only neighbours in that order can have the same distance in whole kilometres.
+    fn ranks_at(&self, here: Coordinates) -> Box<[u8]> {
+        /// Difference between two chords, in kilometres, from which the rounded distances are certain to differ.
+        const CERTAIN_DIFFERENCE: f64 = 1.001;
+
+        let point = Point::from(here);
+        let mut nearest = Vec::from_iter(self.located.iter().map(|site| (point.chord_to(site.2), site)));
+        // Positive numbers have the same order as their bits.
+        nearest.sort_unstable_by_key(|(chord, _)| chord.to_bits());
+
+        let mut ranks: Box<[u8]> = vec![0; self.sites.len()].into();
+        let mut last_rank = OTHER_REGION;
+        let equally_near = nearest.chunk_by(|(chord, (_, site, _)), (next_chord, (_, next_site, _))| {
+            next_chord - chord < CERTAIN_DIFFERENCE && here.kilometers_to(*site) == here.kilometers_to(*next_site)
+        });
+        for (step, sites) in equally_near.enumerate() {
+            last_rank = rank_of_step(step);
+            for (_, (index, ..)) in sites {
+                ranks[*index] = last_rank;
+            }
+        }
+        for unknown in ranks.iter_mut().filter(|rank| **rank == 0) {
+            *unknown = last_rank + 1;
+        }
+        ranks
+    }
+}
+
 /// Distance from a client to a cluster.
 enum SiteDistance {
     SameAvailabilityZone,
@@ -195,46 +248,43 @@ pub struct ClientOrderings {
 }
 
 impl ClientOrderings {
-    /// Computes for each client prefix in `locations` the order in which its clients prefer the clusters. `sites` has the
-    /// location of each cluster. Lookups use the longest matching prefix. If a prefix is listed twice, the last entry
-    /// counts.
+    /// Computes for each position in `layers` the order in which its clients prefer the clusters of `ranker`. The first layer
+    /// with a position for an address counts.
     ///
-    /// `fallback` is the order for source addresses that no prefix contains. It does not apply to client subnets.
+    /// `fallback` is the order for source addresses without a position. It does not apply to client subnets.
     pub fn build(
-        sites: &[ClusterSite<'_>],
-        region_distances: &RegionDistances<'_>,
-        locations: impl IntoIterator<Item = (IpNet, ClientPosition)>,
+        ranker: &SiteRanker<'_>,
+        layers: impl IntoIterator<Item = Layer<ClientPosition>>,
         fallback: Option<&[u8]>,
     ) -> ClientOrderings {
-        let mut interner = OrderingInterner::new(sites.len());
+        let mut interner = OrderingInterner::new(ranker);
         // The fallback can change, so it does not share its number with an equal order.
         if let Some(ranks) = fallback {
             interner.orderings.push(without_gaps(ranks));
         }
 
         let mut numbered = Vec::new();
-        let mut omitted_prefixes = 0;
-        for (net, position) in locations {
-            let ordering = match position {
-                ClientPosition::Located(location) => interner.ordering(&location, sites, region_distances),
-                ClientPosition::Measured(ranks) => interner.number(&ranks),
-            };
-            match ordering {
-                Some(ordering) => numbered.push((net, ordering)),
-                None => omitted_prefixes += 1,
-            }
+        let mut all_prefixes = 0;
+        for layer in layers {
+            all_prefixes += layer.network_count();
+            numbered.push(layer.filter_map(|position| match position {
+                ClientPosition::Located(location) => interner.ordering(location),
+                ClientPosition::Measured(ranks) => interner.number(ranks),
+            }));
         }
-        let prefix_count = numbered.len();
+        numbered.retain(|layer| layer.network_count() > 0);
+        let prefix_count = numbered.iter().map(Layer::network_count).sum();
+        let orderings = interner.finish();
 
-        // The fallback is the value of 0.0.0.0/0 and ::/0, so that any other prefix takes precedence.
-        let everywhere = [Ipv4Net::default().into(), Ipv6Net::default().into()].map(|net| (net, FALLBACK.0));
-        let with_fallback = fallback.map(|_| PrefixMap::new(everywhere.iter().chain(&numbered).copied()));
-        let (exact, subnets) = PrefixMap::with_subnets(numbered);
-        let exact = Arc::new(exact);
-        let subnets = subnets.map_or_else(|| exact.clone(), Arc::new);
-        let sources = with_fallback.map_or(exact, Arc::new);
+        let default = if fallback.is_some() { FALLBACK } else { UNKNOWN_LOCATION };
+        let sources = Arc::new(PrefixMap::new(&numbered, default.0));
+        let subnets = if fallback.is_some() || PrefixMap::divides_subnets(&numbered) {
+            Arc::new(PrefixMap::for_subnets(&numbered))
+        } else {
+            sources.clone()
+        };
         let prefixes = [sources, subnets];
-        ClientOrderings { orderings: interner.orderings, prefixes, prefix_count, omitted_prefixes }
+        ClientOrderings { orderings, prefixes, prefix_count, omitted_prefixes: all_prefixes - prefix_count }
     }
 
     /// Replaces the fallback with which the map was [built](ClientOrderings::build).
@@ -295,43 +345,32 @@ impl ClientOrderings {
 
 /// Builder that assigns a number to each distinct order of clusters, and computes the order of each location
 /// only once.
-struct OrderingInterner {
+struct OrderingInterner<'a> {
+    ranker: &'a SiteRanker<'a>,
     orderings: Vec<Box<[u8]>>,
     numbers: HashMap<Box<[u8]>, Option<u16>>,
-    locations: HashMap<LocationKey, Option<u16>>,
+    locations: HashMap<GeoLocation, Option<u16>>,
 }
 
-/// Hashable form of a [`GeoLocation`], with its coordinates as bits.
-#[derive(PartialEq, Eq, Hash)]
-struct LocationKey(Option<Region>, Vec<AvailabilityZone>, Option<(u64, u64)>);
-
-impl LocationKey {
-    fn new(location: &GeoLocation) -> LocationKey {
-        let bits = location.coordinates.map(|point| (point.latitude().to_bits(), point.longitude().to_bits()));
-        LocationKey(location.region.clone(), location.availability_zones.clone(), bits)
-    }
-}
-
-impl OrderingInterner {
-    fn new(sites: usize) -> OrderingInterner {
-        let unknown: Box<[u8]> = vec![OTHER_REGION; sites].into();
+impl<'a> OrderingInterner<'a> {
+    fn new(ranker: &'a SiteRanker<'a>) -> OrderingInterner<'a> {
+        let unknown: Box<[u8]> = vec![OTHER_REGION; ranker.sites.len()].into();
         let numbers = HashMap::from([(unknown.clone(), Some(UNKNOWN_LOCATION.0))]);
-        OrderingInterner { orderings: vec![unknown], numbers, locations: HashMap::new() }
+        OrderingInterner { ranker, orderings: vec![unknown], numbers, locations: HashMap::new() }
+    }
+
+    /// Returns the orders by their numbers, and frees the rest.
+    fn finish(self) -> Vec<Box<[u8]>> {
+        self.orderings
     }
 
     /// Returns the number of the order for clients at `location`; `None` if no number is left.
-    fn ordering(
-        &mut self,
-        location: &GeoLocation,
-        sites: &[ClusterSite<'_>],
-        region_distances: &RegionDistances<'_>,
-    ) -> Option<u16> {
-        let key = LocationKey::new(location);
-        if let Some(known) = self.locations.get(&key) {
+    fn ordering(&mut self, location: &GeoLocation) -> Option<u16> {
+        if let Some(known) = self.locations.get(location) {
             return *known;
         }
-        let number = self.number(&distance_ranks(location, sites, region_distances));
-        self.locations.insert(key, number);
+        let number = self.number(&self.ranker.ranks(location));
+        self.locations.insert(location.clone(), number);
         number
     }
 
@@ -352,4 +391,34 @@ fn without_gaps(ranks: &[u8]) -> Box<[u8]> {
     steps.sort_unstable();
     steps.dedup();
     ranks.iter().map(|rank| OTHER_REGION + steps.partition_point(|step| step < rank) as u8).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Generates positions in a few small areas, some of them on opposite sides of the Earth, so that many distances are equal.
+    fn coordinates() -> impl Strategy<Value = Coordinates> {
+        let areas = prop::sample::select(&[(50.0, 8.0), (-50.0, -172.0), (0.0, 100.0)][..]);
+        (areas, 0.0..0.05, 0.0..0.05).prop_map(|((latitude, longitude), north, east)| {
+            Coordinates::new(latitude + north, longitude + east).unwrap()
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn the_ranker_agrees_with_the_distances(
+            here in coordinates(),
+            places in prop::collection::vec(prop::option::weighted(0.9, coordinates()), 0..12),
+        ) {
+            let regions = Vec::from_iter((0..places.len()).map(|number| Region(format!("r{number}").into())));
+            let coordinates = regions.iter().zip(places).filter_map(|(region, place)| Some((region.clone(), place?))).collect();
+            let distances = RegionDistances { coordinates: &coordinates, distances: &BTreeMap::new() };
+            let sites = Vec::from_iter(regions.iter().map(|region| ClusterSite { region: Some(region), availability_zones: &[] }));
+            let location = GeoLocation { coordinates: Some(here), ..GeoLocation::default() };
+            prop_assert_eq!(SiteRanker::new(&sites, distances).ranks(&location), distance_ranks(&location, &sites, &distances));
+        }
+    }
 }

@@ -5,9 +5,11 @@
 //! on the next client's family.
 
 use std::num::NonZeroU32;
+use std::ops::Range;
 
-use super::prefixes::{ValueRange, uniform_prefix_len};
-use crate::memory::into_huge_pages;
+use super::prefixes::uniform_prefix_len;
+use super::ranges::Family;
+use crate::memory::{move_to_huge_pages, prefer_huge_pages};
 
 /// Maximum number of ranges in a [`RangeLine`].
 const RANGES_PER_LINE: usize = 9;
@@ -32,8 +34,16 @@ const WIDTH_BITS: u32 = 4;
 /// have this value. Keys have 64 bits: the first half of an IPv6 address, or an IPv4 address followed by zeros.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RangeTable {
-    lines: Box<[RangeLine]>,
-    tables: Box<[TableEntry]>,
+    lines: Vec<RangeLine>,
+    tables: Vec<TableEntry>,
+}
+
+/// Range of the table's keys with one value. It ends before the next range's first key. It is packed, because there can be millions.
+#[derive(Clone, Copy)]
+#[repr(C, packed(2))]
+pub(super) struct KeyRange {
+    pub first: u64,
+    pub value: u16,
 }
 
 /// One cache line with the address ranges of a block that has several values. It stores each address as the 32 bits
@@ -62,13 +72,25 @@ pub struct LookupProgress {
 const FOUND: NonZeroU32 = NonZeroU32::MAX;
 
 impl RangeTable {
-    /// Builds the table. Both lists are sorted and start at address 0. Adjacent ranges have different values.
-    pub(super) fn new(v4: &[ValueRange<u64>], v6: &[ValueRange<u64>]) -> RangeTable {
-        let mut builder = TableBuilder { ranges: v4, lines: Vec::new(), tables: vec![0; 2 << ROOT_BITS] };
-        builder.add_root(0);
-        builder.ranges = v6;
-        builder.add_root(1 << ROOT_BITS);
-        RangeTable { lines: into_huge_pages(builder.lines), tables: into_huge_pages(builder.tables) }
+    /// Builds the table. `list_ranges` fills an empty list with the ranges of a family: sorted, from the key 0 on, and with
+    /// different values for neighbours. `count` is an estimate of their number in both families.
+    pub(super) fn new(count: usize, mut list_ranges: impl FnMut(Family, &mut Vec<KeyRange>)) -> RangeTable {
+        // Unused capacity occupies no memory, whereas a list that grows or shrinks is copied.
+        let mut ranges = Vec::with_capacity(count);
+        let mut lines = Vec::with_capacity(count / 2);
+        let mut tables = Vec::with_capacity((4 << ROOT_BITS) + 4 * count);
+        prefer_huge_pages(lines.spare_capacity_mut());
+        prefer_huge_pages(tables.spare_capacity_mut());
+        tables.resize(2 << ROOT_BITS, 0);
+        for family in Family::ALL {
+            ranges.clear();
+            list_ranges(family, &mut ranges);
+            let mut builder = TableBuilder { ranges: &ranges, lines: &mut lines, tables: &mut tables };
+            builder.add_root((family as usize) << ROOT_BITS);
+        }
+        move_to_huge_pages(&mut lines);
+        move_to_huge_pages(&mut tables);
+        RangeTable { lines, tables }
     }
 
     /// Performs the first step of a look-up, in the root table, which is usually cached. Also returns a
@@ -165,11 +187,17 @@ impl Block {
     }
 }
 
+/// Address block with the ranges that overlap it, as indices in the list of its family.
+struct Part {
+    block: Block,
+    ranges: Range<usize>,
+}
+
 struct TableBuilder<'a> {
     /// Ranges of the address family that is being added.
-    ranges: &'a [ValueRange<u64>],
-    lines: Vec<RangeLine>,
-    tables: Vec<TableEntry>,
+    ranges: &'a [KeyRange],
+    lines: &'a mut Vec<RangeLine>,
+    tables: &'a mut Vec<TableEntry>,
 }
 
 impl TableBuilder<'_> {
@@ -178,48 +206,56 @@ impl TableBuilder<'_> {
     fn add_root(&mut self, start: usize) {
         for index in 0..1 << ROOT_BITS {
             let block = Block { first: (index as u64) << (u64::BITS - ROOT_BITS), bits: ROOT_BITS };
+            let part = self.part(block);
             let table_start = self.tables.len();
-            let entry = match self.leaf_entry(block) {
+            let entry = match self.leaf_entry(&part) {
                 Some(entry) => {
                     self.tables.push(entry);
                     table_entry(table_start, 0)
                 }
-                None => self.add_table(block),
+                None => self.add_table(&part),
             };
             self.tables[start + index] = entry;
         }
     }
 
-    /// Returns the address ranges that overlap `block`, and the index of the first one in `self.ranges`.
-    fn ranges_in(&self, block: Block) -> (&[ValueRange<u64>], usize) {
-        let from = self.ranges.partition_point(|range| range.first <= block.first) - 1;
-        let count = self.ranges[from..].partition_point(|range| range.first <= block.last());
-        (&self.ranges[from..from + count], from)
+    fn part(&self, block: Block) -> Part {
+        let start = self.ranges.partition_point(|range| range.first <= block.first) - 1;
+        let end = self.ranges.partition_point(|range| range.first <= block.last());
+        Part { block, ranges: start..end }
+    }
+
+    fn halves(&self, Part { block, ranges }: &Part) -> [Part; 2] {
+        let [lower, upper] = block.halves();
+        let middle = ranges.start + self.ranges[ranges.clone()].partition_point(|range| range.first <= upper.first) - 1;
+        // Unless a range starts exactly with the upper half, the one in the middle overlaps both.
+        let lower_end = middle + usize::from(self.ranges[middle].first < upper.first);
+        [Part { block: lower, ranges: ranges.start..lower_end }, Part { block: upper, ranges: middle..ranges.end }]
     }
 
     /// Builds the table entry for an address block that has a single value or fits into one `RangeLine`. Returns `None` for
     /// other blocks, which the caller must split with a subtable.
-    fn leaf_entry(&mut self, block: Block) -> Option<TableEntry> {
-        let (in_block, from) = self.ranges_in(block);
-        if let [range] = in_block {
-            let next = self.ranges.get(from + 1).map(|next| next.first);
+    fn leaf_entry(&mut self, Part { block, ranges }: &Part) -> Option<TableEntry> {
+        let in_block = &self.ranges[ranges.clone()];
+        if let [range] = *in_block {
+            let next = self.ranges.get(ranges.end).map(|next| next.first);
             let prefix_len = uniform_prefix_len(block.first, range.first.checked_sub(1), next);
             return Some(RESULT | u32::from(prefix_len) << u16::BITS | u32::from(range.value));
         }
-        let line = range_line(in_block, block)?;
+        let line = range_line(in_block, *block)?;
         self.lines.push(line);
         Some(block.bits << INDEX_BITS | checked_index(self.lines.len() - 1, INDEX_BITS))
     }
 
     /// Fills the table at `start` with one entry for each of the `1 << width` equal parts of the address block.
-    fn fill(&mut self, start: usize, width: u32, block: Block) {
-        let entry = match self.leaf_entry(block) {
+    fn fill(&mut self, start: usize, width: u32, part: &Part) {
+        let entry = match self.leaf_entry(part) {
             Some(entry) => entry,
-            None if width == 0 => self.add_table(block),
+            None if width == 0 => self.add_table(part),
             None => {
-                let [lower, upper] = block.halves();
-                self.fill(start, width - 1, lower);
-                self.fill(start + (1 << (width - 1)), width - 1, upper);
+                let [lower, upper] = self.halves(part);
+                self.fill(start, width - 1, &lower);
+                self.fill(start + (1 << (width - 1)), width - 1, &upper);
                 return;
             }
         };
@@ -227,15 +263,14 @@ impl TableBuilder<'_> {
     }
 
     /// Adds a subtable that splits an address block with several ranges. Returns the entry that points to the subtable.
-    fn add_table(&mut self, block: Block) -> TableEntry {
+    fn add_table(&mut self, part: &Part) -> TableEntry {
         // With evenly spread ranges, nearly all entries then refer to a line and not to a further table.
-        let count = self.ranges_in(block).0.len();
-        let wanted_width = (4 * count / RANGES_PER_LINE).max(2).ilog2();
+        let wanted_width = (4 * part.ranges.len() / RANGES_PER_LINE).max(2).ilog2();
         // The width cannot exceed the remaining address bits, and must fit into a table entry.
-        let width = wanted_width.min(u64::BITS - block.bits).min((1 << WIDTH_BITS) - 1);
+        let width = wanted_width.min(u64::BITS - part.block.bits).min((1 << WIDTH_BITS) - 1);
         let start = self.tables.len();
         self.tables.resize(start + (1 << width), 0);
-        self.fill(start, width, block);
+        self.fill(start, width, part);
         table_entry(start, width)
     }
 }
@@ -247,7 +282,7 @@ fn table_entry(start: usize, width: u32) -> TableEntry {
 
 /// Returns the [`RangeLine`] for a block. Returns `None` if the block has too many ranges, or if the end of a range
 /// needs more than the 32 bits that a line stores.
-fn range_line(ranges: &[ValueRange<u64>], block: Block) -> Option<RangeLine> {
+fn range_line(ranges: &[KeyRange], block: Block) -> Option<RangeLine> {
     let mut line = RangeLine { ends: [order_preserving_i32(u32::MAX); _], values: [0; _] };
     if ranges.len() > RANGES_PER_LINE {
         return None;

@@ -1,12 +1,10 @@
 //! Map from client addresses to the selectors of the key `clients` that match them.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 
-use ipnet::IpNet;
-
-use super::SUBNET_BITS;
-use super::prefixes::{address_ranges, uniform_prefix_len};
+use super::layers::{Layer, overlay};
+use super::prefixes::{subnet_host_bits, uniform_prefix_len};
+use super::ranges::{Family, address_bits};
 
 /// Selectors that match a client, one bit for each of [`client_selectors`](crate::settings::Config::client_selectors).
 pub type Selectors = u32;
@@ -24,31 +22,25 @@ pub struct SelectorMap {
 }
 
 impl SelectorMap {
-    /// Builds the map. An address gets the selectors of its longest prefix in each of the `layers`.
-    ///
-    /// # Panics
-    ///
-    /// Panics if one layer has more than 65,535 different values.
-    pub fn new(layers: impl IntoIterator<Item = Vec<(IpNet, Selectors)>>) -> SelectorMap {
-        let mut v4 = Vec::new();
-        let mut v6 = Vec::new();
-        for layer in layers {
-            let [v4_ranges, v6_ranges] = flatten(layer);
-            v4.push(v4_ranges);
-            v6.push(v6_ranges);
+    /// Builds the map. An address gets the selectors from each of the `stacks`. In a stack, the first layer with a value counts.
+    pub fn new(stacks: &[Vec<Layer<Selectors>>]) -> SelectorMap {
+        let mut map = SelectorMap { sources: Default::default(), subnets: Default::default() };
+        for family in Family::ALL {
+            let mut lists = Vec::new();
+            for layers in stacks {
+                lists.push(overlay(layers, family, 0).map(|range| (range.first, range.value)).collect());
+            }
+            map.sources[family as usize] = unite(&lists, 0);
+            map.subnets[family as usize] = unite(&lists, subnet_host_bits(family));
         }
-        let subnets = [unite(&v4, u128::MAX >> SUBNET_BITS.0), unite(&v6, u128::MAX >> SUBNET_BITS.1)];
-        SelectorMap { sources: [unite(&v4, 0), unite(&v6, 0)], subnets }
+        map
     }
 
     /// Returns the selectors of a client, and the length of a prefix whose clients all have them: the scope of RFC 7871.
     /// The scope is 0 unless the address is from a client subnet.
     pub fn look_up(&self, address: IpAddr, is_subnet: bool) -> (Selectors, u8) {
-        let (family, bits) = match address.to_canonical() {
-            IpAddr::V4(address) => (0, u128::from(address.to_bits()) << 96),
-            IpAddr::V6(address) => (1, address.to_bits()),
-        };
-        let ranges = if is_subnet { &self.subnets[family] } else { &self.sources[family] };
+        let (family, bits) = address_bits(address.to_canonical());
+        let ranges = if is_subnet { &self.subnets[family as usize] } else { &self.sources[family as usize] };
         let index = position(ranges, bits);
         let (first, selectors) = ranges[index];
         let next = ranges.get(index + 1).map(|(first, _)| *first);
@@ -59,21 +51,6 @@ impl SelectorMap {
 /// Returns the index of the range that contains `address`.
 fn position(ranges: &Ranges, address: u128) -> usize {
     ranges.partition_point(|(first, _)| *first <= address) - 1
-}
-
-/// Converts nested prefixes to the ranges of IPv4 and of IPv6.
-fn flatten(layer: Vec<(IpNet, Selectors)>) -> [Ranges; 2] {
-    // `address_ranges` takes values of 16 bits, so each different set of selectors gets a number.
-    let mut values = vec![0];
-    let mut numbers = HashMap::from([(0, 0)]);
-    let families = address_ranges(layer.into_iter().map(|(net, selectors)| {
-        let number = numbers.entry(selectors).or_insert_with(|| {
-            values.push(selectors);
-            u16::try_from(values.len() - 1).expect("a layer has one value for each region or country")
-        });
-        (net, *number)
-    }));
-    families.map(|ranges| ranges.iter().map(|range| (range.first, values[usize::from(range.value)])).collect())
 }
 
 /// Returns ranges in which each block has the selectors of all its addresses in all `layers`. The addresses of a block
@@ -112,12 +89,17 @@ fn selectors_between(layers: &[Ranges], first: u128, last: u128) -> Selectors {
 mod tests {
     use std::net::Ipv4Addr;
 
+    use ipnet::IpNet;
     use proptest::prelude::*;
 
     use super::*;
 
     fn address(n: u32) -> IpAddr {
         Ipv4Addr::from_bits(0x0a00_0000 + n).into()
+    }
+
+    fn build(layers: Vec<Vec<(IpNet, Selectors)>>) -> SelectorMap {
+        SelectorMap::new(&Vec::from_iter(layers.into_iter().map(|prefixes| vec![Layer::from_prefixes(prefixes)])))
     }
 
     fn layers() -> impl Strategy<Value = Vec<Vec<(IpNet, Selectors)>>> {
@@ -129,7 +111,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_subnet_has_the_selectors_of_all_its_addresses_and_a_scope_without_others(layers in layers()) {
-            let map = SelectorMap::new(layers.clone());
+            let map = build(layers.clone());
             let naive = |n: u32| {
                 let longest = |layer: &Vec<(IpNet, Selectors)>| {
                     let matching = layer.iter().filter(|(net, _)| net.contains(&address(n)));
@@ -152,7 +134,7 @@ mod tests {
 
     #[test]
     fn an_ipv6_subnet_matches_by_its_56_bits() {
-        let map = SelectorMap::new([vec![("2001:db8:0:180::/64".parse().unwrap(), 2)]]);
+        let map = build(vec![vec![("2001:db8:0:180::/64".parse().unwrap(), 2)]]);
         let look_up = |text: &str, is_subnet| map.look_up(text.parse().unwrap(), is_subnet);
         assert_eq!([look_up("2001:db8:0:100::", true), look_up("2001:db8:0:100::", false)], [(2, 56), (0, 0)]);
         assert_eq!(look_up("2001:db8:0:200::", true), (0, 55));

@@ -9,15 +9,17 @@ use ipnet::IpNet;
 use super::{AnswerTable, EXTERNAL, Retired, ViewIndex};
 use crate::latency::ClusterTimes;
 use crate::location::{
-    ClientOrderings, ClientPosition, DistanceRank, GeoLocation, LookupProgress, OrderingId, Proximity, RoundTrips,
-    SelectorMap, Selectors, UNKNOWN_LOCATION, merge_layers, ranks_by_time,
+    ClientOrderings, ClientPosition, DistanceRank, GeoLocation, Layer, LookupProgress, OrderingId, Proximity,
+    RoundTrips, SelectorMap, Selectors, SiteRanker, UNKNOWN_LOCATION, ranks_by_time,
 };
 use crate::memory::prefetch;
 use crate::model::{ClusterId, Label, View};
 use crate::settings::{ClientSelector, Config, PlaceList};
 
-/// IP prefixes with their geographic locations, from one source such as a GeoIP database.
+/// IP prefixes with their geographic locations, from the configuration or a place file. They can be nested.
 pub type GeoLayer = Vec<(IpNet, GeoLocation)>;
+/// Locations from a GeoIP database, as [`read_database`](crate::location::read_database) returns them.
+pub type DatabaseLayer = Layer<GeoLocation>;
 
 /// Proximity of each cluster for all clients. Valid for one list of clusters.
 #[derive(Clone)]
@@ -44,26 +46,25 @@ struct ClientSelectors {
 
 impl ClientSelectors {
     /// Returns `None` if `config` has no `clients`. `configured` has the layers that take precedence over `databases`.
-    fn new(config: &Config, configured: &[GeoLayer], databases: &[GeoLayer]) -> Option<ClientSelectors> {
+    fn new(config: &Config, configured: &[GeoLayer], databases: &[DatabaseLayer]) -> Option<ClientSelectors> {
         let selectors = config.client_selectors();
         if selectors.is_empty() {
             return None;
         }
 
-        let mut layers = Vec::new();
+        let mut stacks = Vec::new();
         for (bit, selector) in selectors.iter().enumerate() {
-            layers.push(selector.cidrs.iter().map(|net| (*net, 1 << bit)).collect());
+            stacks.push(vec![Layer::from_prefixes(selector.cidrs.iter().map(|net| (*net, 1 << bit)))]);
         }
-        // A client's region and its country can come from different sources, so each has its own layer.
-        let sources = configured.iter().chain(databases);
-        layers.push(merge_layers(sources.clone().map(|source| selectors_by_region(&selectors, source))));
-        layers.push(merge_layers(sources.map(|source| selectors_by_codes(&selectors, source))));
+        // A client's region and its country can come from different sources, so each has its own stack.
+        stacks.push(convert_layers(configured, databases, |location| selectors_by_region(&selectors, location)));
+        stacks.push(convert_layers(configured, databases, |location| selectors_by_codes(&selectors, location)));
 
         let by_view = config.views().into_iter().map(|view| match view {
             View::External => 0,
             View::Internal(cluster) => matching_selectors(&selectors, &config.cluster(cluster).location()),
         });
-        Some(ClientSelectors { external: SelectorMap::new(layers), by_view: by_view.collect() })
+        Some(ClientSelectors { external: SelectorMap::new(&stacks), by_view: by_view.collect() })
     }
 }
 
@@ -76,39 +77,44 @@ fn matching_selectors(selectors: &[&ClientSelector], location: &GeoLocation) -> 
     matching
 }
 
-/// Returns the prefixes of `layer` that have a position, each with the selectors that match its region.
-fn selectors_by_region(selectors: &[&ClientSelector], layer: &GeoLayer) -> Vec<(IpNet, Selectors)> {
-    let mut prefixes = Vec::new();
-    for (net, location) in layer.iter().filter(|(_, location)| location.has_position()) {
-        let only_region = GeoLocation { region: location.region.clone(), ..GeoLocation::default() };
-        prefixes.push((*net, matching_selectors(selectors, &only_region)));
-    }
-    prefixes
+/// Returns the selectors that match the region of a location; `None` if it has no position.
+fn selectors_by_region(selectors: &[&ClientSelector], location: &GeoLocation) -> Option<Selectors> {
+    let only_region = GeoLocation { region: location.region.clone(), ..GeoLocation::default() };
+    location.has_position().then(|| matching_selectors(selectors, &only_region))
 }
 
-/// Returns the prefixes of `layer` that have codes, such as that of a country, each with the selectors that match these.
-fn selectors_by_codes(selectors: &[&ClientSelector], layer: &GeoLayer) -> Vec<(IpNet, Selectors)> {
-    let mut prefixes = Vec::new();
-    for (net, location) in layer.iter().filter(|(_, location)| location.has_codes()) {
-        let without_region = GeoLocation { region: None, ..location.clone() };
-        prefixes.push((*net, matching_selectors(selectors, &without_region)));
-    }
-    prefixes
+/// Returns the selectors that match the codes of a location, such as that of a country; `None` if it has none.
+fn selectors_by_codes(selectors: &[&ClientSelector], location: &GeoLocation) -> Option<Selectors> {
+    location.has_codes().then(|| matching_selectors(selectors, &GeoLocation { region: None, ..location.clone() }))
 }
 
-/// Returns the positions of the prefixes in `layer`. It omits those that only have codes, so that a later layer can locate them.
-fn client_positions(layer: GeoLayer) -> Vec<(IpNet, ClientPosition)> {
-    let located = layer.into_iter().filter(|(_, location)| location.has_position() || !location.has_codes());
-    located.map(|(net, location)| (net, ClientPosition::Located(location))).collect()
+/// Returns the position of a location; `None` if it only has codes, so that a later layer can locate its clients.
+fn client_position(location: &GeoLocation) -> Option<ClientPosition> {
+    (location.has_position() || !location.has_codes()).then(|| ClientPosition::Located(location.clone()))
+}
+
+/// Returns all sources of locations in the order of precedence, with the values that `convert` gives to their locations.
+fn convert_layers<T>(
+    configured: &[GeoLayer],
+    databases: &[DatabaseLayer],
+    convert: impl Fn(&GeoLocation) -> Option<T>,
+) -> Vec<Layer<T>> {
+    let mut layers = Vec::new();
+    for prefixes in configured {
+        layers
+            .push(Layer::from_prefixes(prefixes.iter().filter_map(|(net, location)| Some((*net, convert(location)?)))));
+    }
+    layers.extend(databases.iter().map(|database| database.filter_map(&convert)));
+    layers
 }
 
 impl GeoMap {
     /// Builds the map from client networks to cluster proximities. `places` has the IP prefixes read from the files in
-    /// `config.location.places`. `databases` has the prefixes of each GeoIP database.
+    /// `config.location.places`. `databases` has the locations of each GeoIP database.
     ///
     /// If prefixes overlap, the order of precedence is: `location.places` (inline or in files), the clusters' client CIDRs,
     /// and then the databases in their configured order.
-    pub fn new(config: &Config, places: GeoLayer, databases: Vec<GeoLayer>) -> GeoMap {
+    pub fn new(config: &Config, places: GeoLayer, databases: Vec<DatabaseLayer>) -> GeoMap {
         GeoMap::with_round_trips(config, BTreeMap::new(), places, databases)
     }
 
@@ -117,26 +123,25 @@ impl GeoMap {
         config: &Config,
         measured: BTreeMap<IpNet, RoundTrips>,
         places: GeoLayer,
-        databases: Vec<GeoLayer>,
+        databases: Vec<DatabaseLayer>,
     ) -> GeoMap {
         let cluster_count = config.clusters.len();
         let measured = measured
             .into_iter()
-            .map(|(net, times)| (net, ClientPosition::Measured(ranks_by_time(&times, cluster_count))))
-            .collect();
+            .map(|(net, times)| (net, ClientPosition::Measured(ranks_by_time(&times, cluster_count))));
         let mut operator = places;
         operator.extend(inline_places(config));
         let clusters = cluster_clients(config).map(|(cidr, location, _)| (cidr, location)).collect();
         let configured = [operator, clusters];
         let selectors = ClientSelectors::new(config, &configured, &databases).map(Arc::new);
-        let located = configured.into_iter().chain(databases).map(client_positions);
-        let positions = merge_layers([measured].into_iter().chain(located));
+        let located = convert_layers(&configured, &databases, client_position);
+        let positions = [Layer::from_prefixes(measured)].into_iter().chain(located);
 
-        let distances = config.location.region_distances();
+        let ranker = SiteRanker::new(&config.cluster_sites(), config.location.region_distances());
         let times = ClusterTimes::default();
         let views = view_proximities(config, &times);
         let own_order = own_order(config, &times);
-        let orderings = ClientOrderings::build(&config.cluster_sites(), &distances, positions, own_order.as_deref());
+        let orderings = ClientOrderings::build(&ranker, positions, own_order.as_deref());
         GeoMap { proximities: proximities(&orderings), orderings, cluster_count, views, own_order, selectors }
     }
 

@@ -55,7 +55,7 @@ pub use entry::ServiceEntry;
 pub use exports::{is_exported_to, missing_export};
 use foldhash::fast::FixedState;
 use geo_map::view_proximities;
-pub use geo_map::{ClientAddress, GeoLayer, GeoMap, GeoMapPublisher, cluster_clients, inline_places};
+pub use geo_map::{ClientAddress, DatabaseLayer, GeoLayer, GeoMap, GeoMapPublisher, cluster_clients, inline_places};
 pub use ingress::IngressAddresses;
 use ipnet::IpNet;
 use map::NameKey;

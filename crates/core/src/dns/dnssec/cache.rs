@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, fence};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use super::{SIGNATURE_LENGTH, Signature};
-use crate::memory::into_huge_pages;
+use crate::memory::move_to_huge_pages;
 
 /// Entries per bucket, with which a bucket fills one cache line of the processor.
 const WAYS: usize = 16;
@@ -133,8 +133,11 @@ impl SignatureCache {
             let replaced = &ways[usize::from(signature.octets[1]) % WAYS];
             (replaced, (replaced.load(Relaxed) & INDEX_MASK) as usize)
         };
-        let chunk = self.chunks[index / CHUNK]
-            .get_or_init(|| into_huge_pages((0..CHUNK).map(|_| CacheEntry::default()).collect()));
+        let chunk = self.chunks[index / CHUNK].get_or_init(|| {
+            let mut chunk: Box<[CacheEntry]> = (0..CHUNK).map(|_| CacheEntry::default()).collect();
+            move_to_huge_pages(&mut chunk);
+            chunk
+        });
         chunk[index % CHUNK].write(key, signature);
         way.store(tag | index as u32, Relaxed);
     }

@@ -4,12 +4,23 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use ipnet::IpNet;
 use proptest::prelude::*;
 
 use super::*;
 
 fn prefixes_from(list: &[(&str, u16)]) -> Vec<(IpNet, u16)> {
     list.iter().map(|(net, value)| (net.parse().unwrap(), *value)).collect()
+}
+
+fn exact_map(prefixes: impl IntoIterator<Item = (IpNet, u16)>) -> PrefixMap {
+    PrefixMap::new(&[Layer::from_prefixes(prefixes)], 0)
+}
+
+/// Returns the map for source addresses, and that for client subnets if it is needed.
+fn with_subnets(prefixes: Vec<(IpNet, u16)>) -> (PrefixMap, Option<PrefixMap>) {
+    let layers = [Layer::from_prefixes(prefixes)];
+    (PrefixMap::new(&layers, 0), PrefixMap::divides_subnets(&layers).then(|| PrefixMap::for_subnets(&layers)))
 }
 
 #[test]
@@ -27,7 +38,7 @@ fn a_lookup_returns_the_value_and_its_uniform_prefix() {
         ("::ffff:198.51.100.0/120", 8),
         ("fe80::/10", 9),
     ];
-    let (map, subnets) = PrefixMap::with_subnets(prefixes_from(&list));
+    let (map, subnets) = with_subnets(prefixes_from(&list));
     let subnets = subnets.expect("two prefixes are longer than /24");
     for (address, exact, subnet) in [
         ("0.0.0.0", (1, 5), (1, 5)),
@@ -54,9 +65,9 @@ fn a_lookup_returns_the_value_and_its_uniform_prefix() {
         let address = address.parse().unwrap();
         assert_eq!((map.look_up(&address), subnets.look_up(&address)), (exact, subnet), "{address}");
     }
-    let map = PrefixMap::new(prefixes_from(&[("::/0", 3), ("0.0.0.0/0", 2)]));
+    let map = exact_map(prefixes_from(&[("::/0", 3), ("0.0.0.0/0", 2)]));
     assert_eq!(map.look_up(&"1.2.3.4".parse().unwrap()), (2, 0));
-    assert_eq!(PrefixMap::new([]).look_up(&"::1".parse().unwrap()), (0, 0));
+    assert_eq!(exact_map([]).look_up(&"::1".parse().unwrap()), (0, 0));
 }
 
 /// Networks whose addresses have several values: client subnets get the value of most addresses.
@@ -94,11 +105,11 @@ fn a_divided_network_gets_the_value_of_most_addresses() {
         (&[("ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff/128", 5)], "ffff:ffff:ffff:ff00::", (5, 56)),
     ];
     for (list, address, expected) in cases {
-        let subnets = PrefixMap::with_subnets(prefixes_from(list)).1.expect("a network is divided");
+        let subnets = with_subnets(prefixes_from(list)).1.expect("a network is divided");
         assert_eq!(subnets.look_up(&address.parse().unwrap()), expected, "{address} in {list:?}");
     }
     let undivided = prefixes_from(&[("192.0.2.0/24", 1), ("10.0.0.0/8", 2), ("2001:db8::/56", 3)]);
-    assert_eq!(PrefixMap::with_subnets(undivided).1, None);
+    assert_eq!(with_subnets(undivided).1, None);
 }
 
 /// Ranges that start or end in the lower half of an address.
@@ -114,7 +125,7 @@ fn prefixes_longer_than_64_bits_are_found() {
         ("ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff/128", 5),
         ("::/128", 6),
     ];
-    let map = PrefixMap::new(prefixes_from(&list));
+    let map = exact_map(prefixes_from(&list));
     for (address, expected) in [
         ("2001:db8::", (1, 64)),
         ("2001:db8:0:1::4", (1, 128)),
@@ -166,7 +177,7 @@ fn tables_of_all_sizes_return_the_longest_match() {
             };
             list.push((net.unwrap().trunc(), value));
         }
-        let map = PrefixMap::new(list.iter().copied());
+        let map = exact_map(list.iter().copied());
         check_all(&list, &map);
     }
 }
@@ -227,7 +238,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
     fn the_map_agrees_with_a_linear_search(list in prefixes(), subnet in any::<bool>()) {
-        let (exact, subnets) = PrefixMap::with_subnets(list.clone());
+        let (exact, subnets) = with_subnets(list.clone());
         let map = if subnet { subnets.unwrap_or(exact) } else { exact };
         let blocks = RefCell::new(HashMap::new());
         let expected = |address: IpAddr| {
