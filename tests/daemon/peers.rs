@@ -471,9 +471,10 @@ fn mass_losses_and_the_location_reach_the_reader() {
     let pair = Pair::new();
     let namespaces = Vec::from_iter((0..12).map(|n| format!("n{n}")));
     pair.api.set_nodes(&[("eu-west-1", "eu-west-1a")]);
+    pair.api.set_provider_id("eu-west-1.i-1");
     namespaces.iter().for_each(|namespace| put_service(&pair.api, namespace, 2, true));
     let (replica, reader) = pair.both(|setup| setup.clusters[0].region.clear());
-    expect_status(&reader, "eu-west-1 eu-west-1a");
+    expect_status(&reader, "alibaba.eu-west-1 eu-west-1a");
     namespaces.iter().for_each(|namespace| put_service(&pair.api, namespace, 2, false));
     expect_status(&reader, "12 services became unready at once");
 

@@ -377,6 +377,17 @@ async fn the_cluster_location_follows_the_node_labels() {
     let before = api.request_count(ApiRequest::Nodes);
     source.wait_until("the nodes are listed again", |s| s.api.request_count(ApiRequest::Nodes) > before + 2).await;
     assert_eq!(location(&source), at("r2", &["c"]), "the location stays after an error");
+
+    let reads_complete_nodes = api
+        .requests()
+        .iter()
+        .any(|(request, target)| *request == ApiRequest::Nodes && target.contains("labelSelector"));
+    assert!(!reads_complete_nodes, "metadata is enough for a name with one meaning");
+    api.set_nodes(&[("ap-southeast-2", "c")]);
+    source.wait_until("the label is the name", |s| location(s) == at("ap-southeast-2", &["c"])).await;
+    api.set_provider_id("huaweicloud://1");
+    source.wait_until("the name has a prefix", |s| location(s) == at("huawei.ap-southeast-2", &["c"])).await;
+
     source.wait_until("the cluster is synced", TestSource::is_synced).await;
     source.stop().await;
     let mut source = TestSource::start(&api).await;

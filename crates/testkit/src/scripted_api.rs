@@ -98,6 +98,8 @@ struct ApiState {
     forbidden: HashSet<ObjectKind>,
     /// Labels of each node.
     nodes: Vec<Value>,
+    /// `spec.providerID` of all nodes.
+    provider_id: Option<String>,
 }
 
 #[derive(Clone)]
@@ -133,6 +135,7 @@ impl ScriptedApi {
             installed: ObjectKind::CORE.into(),
             forbidden: HashSet::new(),
             nodes: Vec::new(),
+            provider_id: None,
         };
         let api = ScriptedApi {
             address,
@@ -248,6 +251,11 @@ impl ScriptedApi {
     pub fn set_nodes(&self, places: &[(&str, &str)]) {
         let labels = |(region, zone): &(&str, &str)| json!({"topology.kubernetes.io/region": region, "topology.kubernetes.io/zone": zone});
         self.state().nodes = places.iter().map(labels).collect();
+    }
+
+    /// Sets `spec.providerID` of all nodes.
+    pub fn set_provider_id(&self, id: &str) {
+        self.state().provider_id = Some(id.to_owned());
     }
 
     /// Stops or continues all responses, like SIGSTOP and SIGCONT. The kernel still accepts connections.

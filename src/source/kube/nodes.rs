@@ -1,5 +1,6 @@
 //! Location of a cluster from the topology labels of its nodes. Nodes change often, but their locations
-//! hardly ever do. Only their metadata is therefore listed at long intervals, without a watch.
+//! hardly ever do. Only their metadata is therefore listed at long intervals, without a watch. A few complete nodes
+//! are read only if the name of the region depends on the cloud provider.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,6 +8,7 @@ use std::sync::Arc;
 
 use futures::TryFutureExt;
 use serde::Deserialize;
+use signpost_core::location::{is_ambiguous_region, qualified_region};
 use signpost_core::model::{AvailabilityZone, ClusterPlace, Region};
 use signpost_core::settings::MAX_AVAILABILITY_ZONES;
 use signpost_kube::{ApiClient, ApiError, Collection, EncodedObject};
@@ -19,6 +21,10 @@ use crate::config::is_topology;
 const PAGE_SIZE: u32 = 500;
 /// Maximum number of pages of Nodes that are listed to find a cluster's location. More hardly add regions or zones.
 const MAX_PAGES: u32 = 100;
+/// Number of complete nodes that are read to find the cloud provider. One is not enough, because virtual nodes and
+/// new nodes can lack a provider ID.
+const PROVIDER_SAMPLE_SIZE: u32 = 10;
+const NODES: Collection<'_> = Collection { is_namespaced: false, ..Collection::new("v1", "Node", "nodes") };
 /// `Accept` header for metadata only. An API server without support for it sends the complete nodes.
 const ACCEPT: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=1, application/json";
 
@@ -46,6 +52,17 @@ struct TopologyLabels {
     region: Option<String>,
     #[serde(rename = "topology.kubernetes.io/zone")]
     zone: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct CompleteNode {
+    spec: NodeSpec,
+}
+
+#[derive(Deserialize)]
+struct NodeSpec {
+    #[serde(rename = "providerID")]
+    provider_id: String,
 }
 
 impl TopologyCounts {
@@ -108,7 +125,7 @@ pub async fn follow_place(context: &ClusterContext) {
 
 /// Lists the nodes and returns the cluster's location.
 pub async fn fetch_place(api: &ApiClient) -> Result<ClusterPlace, ApiError> {
-    let nodes = Collection { is_namespaced: false, accept: ACCEPT, ..Collection::new("v1", "Node", "nodes") };
+    let nodes = Collection { accept: ACCEPT, ..NODES };
     let deadline = Instant::now() + api.timing().list_timeout;
     let mut topology = TopologyCounts::default();
     let mut token = None;
@@ -127,7 +144,34 @@ pub async fn fetch_place(api: &ApiClient) -> Result<ClusterPlace, ApiError> {
         }
         sleep(api.timing().min_watch_interval).await;
     }
-    Ok(topology.into_place())
+    let mut place = topology.into_place();
+    if let Some(label) = &place.region
+        && is_ambiguous_region(&label.0)
+        && let Some(name) = fetch_qualified_region(api, &label.0).await?
+    {
+        place.region = Some(Region(name.into()));
+    }
+    Ok(place)
+}
+
+/// Reads some nodes with the region label `label`. Returns the region's name with the prefix of their cloud provider,
+/// or `None` if the label itself is the name.
+async fn fetch_qualified_region(api: &ApiClient, label: &str) -> Result<Option<&'static str>, ApiError> {
+    let selector = format!("topology.kubernetes.io/region={label}");
+    let nodes = Collection { label: Some(&selector), ..NODES };
+    let deadline = Instant::now() + api.timing().list_timeout;
+    let mut name = None;
+    let page = api.list_page(nodes, Some(PROVIDER_SAMPLE_SIZE), None, deadline, |node: EncodedObject| {
+        if let Ok(CompleteNode { spec }) = serde_json::from_slice(node.bytes()) {
+            name = name.or(qualified_region(label, &spec.provider_id));
+        }
+        Ok(())
+    });
+    let head = page.await?;
+    if head.kind != "NodeList" {
+        return Err(ApiError::unexpected("a list of nodes", &head.kind));
+    }
+    Ok(name)
 }
 
 #[cfg(test)]

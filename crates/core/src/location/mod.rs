@@ -31,7 +31,9 @@ pub use orderings::{
 pub use places::{PlaceFileError, PlaceLineError, parse_place_file};
 pub use prefixes::{LookupProgress, PrefixMap, SUBNET_BITS};
 pub use proximity::{DistanceRank, Proximity};
-pub use regions::{aws_regions, cloud_region_coordinates, cloud_regions};
+pub use regions::{
+    aws_regions, cloud_region_coordinates, is_ambiguous_region, misspelt_cloud_region, qualified_region,
+};
 pub use selectors::{SelectorMap, Selectors};
 pub use special::is_special_purpose;
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use ipnet::IpNet;
 
-use super::values::{cidr, earlier_use, is_not, quoted, read_unique_cidr, suggestion, topology};
+use super::values::{cidr, earlier_use, hint, is_not, nearest_word, quoted, read_unique_cidr, topology};
 use super::{ClusterConfig, Config, Key, PathKind};
 use crate::location::{self, ClusterSite, Coordinates, GeoCode, GeoLocation, RegionDistances};
 use crate::model::{AvailabilityZone, ClusterId, Region};
@@ -194,8 +194,16 @@ fn known_region(text: &str, known: &[&str]) -> Result<Region, String> {
     Err(format!(
         "the region {} is unknown: add its coordinates to location.regions; {}",
         quoted(text),
-        suggestion(text, known)
+        hint(similar_region(text, known), known)
     ))
+}
+
+/// Returns the configured or built-in region that was probably meant by `unknown`. A stricter rule applies to the
+/// regions of clouds, even if they are configured, because their names are similar across countries.
+pub(super) fn similar_region<'a>(unknown: &str, configured: &[&'a str]) -> Option<&'a str> {
+    let mut custom = configured.to_vec();
+    custom.retain(|name| *name != unknown && location::cloud_region_coordinates(name).is_none());
+    nearest_word(unknown, &custom).or(location::misspelt_cloud_region(unknown))
 }
 
 /// Client networks with their locations.

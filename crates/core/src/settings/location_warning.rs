@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::values::nearest_word;
+use super::location::similar_region;
 use super::{ClusterConfig, Config, Database, ExportRule, PlaceList, Schema};
-use crate::location::cloud_regions;
 use crate::model::{Label, Region, View, ViewRule};
 
 /// Reason why some clients do not get the nearest clusters first.
@@ -118,12 +117,8 @@ impl Config {
     /// Returns the known region whose name resembles that of an unknown one.
     fn nearest_region(&self, unknown: &Region) -> Option<String> {
         let distances = self.location.distances.keys().flat_map(|(first, second)| [first, second]);
-        let configured = self.location.regions.keys().chain(distances).map(|region| &*region.0);
-        let known: Vec<&str> = configured
-            .chain(cloud_regions().map(|name| -> &str { name }))
-            .filter(|name| *name != &*unknown.0)
-            .collect();
-        nearest_word(&unknown.0, &known).map(str::to_owned)
+        let configured: Vec<&str> = self.location.regions.keys().chain(distances).map(|region| &*region.0).collect();
+        similar_region(&unknown.0, &configured).map(str::to_owned)
     }
 }
 
@@ -261,7 +256,7 @@ mod tests {
         };
         let racks =
             |location: LocationConfig| LocationConfig { distances: [distance("rack-1", "rack-2")].into(), ..location };
-        let cases: [(&[&str], LocationConfig, Vec<String>); 18] = [
+        let cases: [(&[&str], LocationConfig, Vec<String>); 19] = [
             // Locations have no effect on one cluster or one region.
             (&["us-east-1"], LocationConfig::default(), vec![]),
             (&["mars", "mars"], LocationConfig::default(), vec![]),
@@ -297,6 +292,12 @@ mod tests {
                 vec![unknown("c1", "frankfurt", "; did you mean `frankfrut`?")],
             ),
             (&["eu-west-1", "mars"], intended(), vec![unknown("c2", "mars", "")]),
+            // A cloud region with another number is in another place, even if the configuration names it.
+            (
+                &["ap-southeast-9", "eu-west-1"],
+                LocationConfig { distances: [distance("ap-southeast-1", "eu-west-1")].into(), ..intended() },
+                vec![unknown("c1", "ap-southeast-9", "")],
+            ),
             // Configured distances replace coordinates, but not for clients that have only coordinates.
             (&["rack-1", "rack-2"], racks(intended()), vec![]),
             (

@@ -34,9 +34,14 @@ pub fn nearest_word<'a>(written: &str, words: &[&'a str]) -> Option<&'a str> {
 
 /// Returns a hint for the invalid value `written`: "did you mean" with the most similar of `words`, or else a list of them.
 pub fn suggestion(written: &str, words: &[&str]) -> String {
+    hint(nearest_word(written, words), words)
+}
+
+/// Returns "did you mean" with `nearest`, or else a list of `words`.
+pub(super) fn hint(nearest: Option<&str>, words: &[&str]) -> String {
     /// Maximum number of words that a message lists, because a federation may have a thousand clusters.
     const MAX_LISTED: usize = 20;
-    match (nearest_word(written, words), words) {
+    match (nearest, words) {
         (Some(nearest), _) => format!("did you mean `{nearest}`?"),
         (None, []) => "none is configured".to_owned(),
         (None, [word]) => format!("expected `{word}`"),

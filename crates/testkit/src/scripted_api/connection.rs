@@ -95,6 +95,18 @@ impl ApiConnection {
         let kind = match request {
             ApiRequest::Uid if state.namespaced_only => return Err(403),
             ApiRequest::Uid => return Ok(json!({"metadata": {"name": "kube-system", "uid": state.uid}}).to_string()),
+            // A request for the nodes of one region gets complete objects. Other requests get only their metadata.
+            ApiRequest::Nodes if target.contains("labelSelector=") => {
+                let selector = parameter(target, "labelSelector").unwrap();
+                let region = selector.strip_prefix("topology.kubernetes.io%2Fregion%3D").unwrap();
+                let selected = state.nodes.iter().filter(|labels| labels["topology.kubernetes.io/region"] == region);
+                let items: Vec<Value> = selected
+                    .map(|labels| json!({"metadata": {"labels": labels}, "spec": {"providerID": state.provider_id}}))
+                    .collect();
+                let metadata = json!({"resourceVersion": "1"});
+                let list = json!({"kind": "NodeList", "apiVersion": "v1", "metadata": metadata, "items": items});
+                return Ok(list.to_string());
+            }
             ApiRequest::Nodes => {
                 let items: Vec<Value> =
                     state.nodes.iter().map(|labels| json!({"metadata": {"labels": labels}})).collect();
