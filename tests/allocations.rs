@@ -150,6 +150,7 @@ fn test_queries() -> Vec<(TestQuery, RcodeClass)> {
         queries.push((query.clone().edns(1232).option(3, &[]), rcode));
         // Client subnets (RFC 7871) affect the external view.
         queries.push((query.clone().edns(1232).option(8, &[0, 1, 24, 0, 203, 0, 113]), rcode));
+        queries.push((query.clone().edns(1232).option(8, &[0, 1, 24, 0, 192, 168, 1]), rcode));
         queries.push((query.clone().edns(1232).option(8, &[0, 2, 48, 0, 0x20, 0x01, 0x0d, 0xb8, 0, 0]), rcode));
         queries.push((query.clone().edns(1232).option(10, &[7; 8]), rcode));
         queries.push((query.clone().edns(1232).option(10, &[7; 24]), rcode));

@@ -120,7 +120,7 @@ impl TableClient {
         let (reply, result) = reader.with_failed(failed, |table| {
             let view = table.view(client.policy.view, &client.address, subnet.is_some());
             let subnet = subnet.filter(|_| client.policy.client_subnet);
-            let address = ClientAddress::new(subnet.as_ref().unwrap_or(&client.address), subnet.is_some());
+            let address = ClientAddress::of_query(&client.address, subnet.as_ref());
             let context = table.full_client_context(view, address);
             let zone = table.find_zone(&question).map(|index| table.zone_at(index));
             buffer[..octets.len()].copy_from_slice(&octets);

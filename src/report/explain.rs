@@ -78,6 +78,9 @@ pub struct ClientLocation {
     /// Origin of `address` in the query: `client subnet` or `client address`.
     pub address_source: String,
     pub address: IpAddr,
+    /// First address of the query's client subnet, if the subnet is private and stands for `address`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub private_subnet: Option<IpAddr>,
     /// Entry of the location data that contains the address. `None`: the location is unknown.
     pub matched: Option<LocationMatch>,
     /// Cluster of this instance, if the client gets its order because of `latency.resolvers`.
@@ -209,7 +212,7 @@ impl TableAnswer {
     ) -> Result<TableAnswer, ExplainError> {
         let mut client = TableClient::new(config, reader, request, seed)?;
         let (message, facts) = client.query(QueryFacts::new)?;
-        let QueryFacts { view, subnet, scope, is_equidistant, zone, service } = facts;
+        let QueryFacts { view, subnet, private_subnet, scope, is_equidistant, zone, service } = facts;
         let TableClient { config, client, request, .. } = client;
 
         let address = subnet.unwrap_or(client.address).to_canonical();
@@ -233,10 +236,11 @@ impl TableAnswer {
         let location = (view == View::External).then(|| ClientLocation {
             address_source: if subnet.is_some() { "client subnet" } else { "client address" }.to_owned(),
             address,
+            private_subnet,
             matched,
             assumed_cluster: origin.cluster.as_ref().map(ToString::to_string),
             is_equidistant,
-            scope: subnet.is_some().then_some(scope),
+            scope: subnet.or(private_subnet).is_some().then_some(scope),
         });
         let basics = Explanation {
             view: describe_view(ViewRule::Fixed(view), &config),
@@ -411,8 +415,10 @@ impl TableAnswer {
 /// Facts about a query, from the same version of the record table as its answer.
 struct QueryFacts {
     view: View,
-    /// Address of the client subnet, if the listener uses it.
+    /// Address of the client subnet, if it determines the location.
     subnet: Option<IpAddr>,
+    /// Address of the client subnet, if it stands for the client's address.
+    private_subnet: Option<IpAddr>,
     /// Scope prefix length for a client subnet (RFC 7871).
     scope: u8,
     /// True if all clusters are equally near to the client.
@@ -425,9 +431,11 @@ impl QueryFacts {
     fn new(query: TableQuery<'_>) -> QueryFacts {
         let TableQuery { table, question, zone, view, subnet, context } = query;
         let service = zone.and_then(|zone| answer::explain_service(table, question, zone, context));
+        let private_subnet = subnet.filter(|subnet| table.stands_for_resolver(subnet));
         QueryFacts {
             view,
-            subnet,
+            subnet: subnet.filter(|_| private_subnet.is_none()),
+            private_subnet,
             scope: service.as_ref().map_or(context.scope(), |service| service.scope),
             is_equidistant: context.proximities().windows(2).all(|pair| pair[0].distance == pair[1].distance),
             zone: zone.map(|zone| zone.name().to_string()),

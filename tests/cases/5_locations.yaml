@@ -52,7 +52,7 @@ federations:
       - {case: a client subnet shorter than the scope gets the required scope, query: s.n A, subnet: 198.18.0.0/15, scope: 17, answer: "s.n 30 A 8.8.3.1\n--\ns.n 30 A 8.8.1.1\ns.n 30 A 8.8.2.1\n--\ns.n 30 A 8.8.4.1"}
       - {case: a /24 with one known part has the location of this part for client subnets, query: s.n A, subnet: 198.51.100.7/32, scope: 24, answer: "s.n 30 A 8.8.4.1\n--\ns.n 30 A 8.8.3.1\n--\ns.n 30 A 8.8.1.1\ns.n 30 A 8.8.2.1"}
       - {case: a /56 with one known part has the location of this part for client subnets, query: s.n A, subnet: "2001:db8:2:7::/64", scope: 56, answer: "s.n 30 A 8.8.4.1\n--\ns.n 30 A 8.8.3.1\n--\ns.n 30 A 8.8.1.1\ns.n 30 A 8.8.2.1"}
-      - {case: a client subnet with an unknown location has a large scope, query: s.n A, client: 192.0.2.7, subnet: 99.99.99.0/24, scope: 2, answer: "s.n 30 A 8.8.1.1\ns.n 30 A 8.8.2.1\ns.n 30 A 8.8.3.1\ns.n 30 A 8.8.4.1"}
+      - {case: a client subnet with an unknown location has a large scope without private ranges, query: s.n A, client: 192.0.2.7, subnet: 99.99.99.0/24, scope: 6, answer: "s.n 30 A 8.8.1.1\ns.n 30 A 8.8.2.1\ns.n 30 A 8.8.3.1\ns.n 30 A 8.8.4.1"}
       - {case: a client subnet of length 0 leaves the source address in effect, query: s.n A, client: 192.0.2.7, subnet: 0.0.0.0/0, answer: "s.n 30 A 8.8.1.1\ns.n 30 A 8.8.2.1\n--\ns.n 30 A 8.8.3.1\n--\ns.n 30 A 8.8.4.1"}
       - case: SRV has a scope
         query: _http._tcp.s.n SRV

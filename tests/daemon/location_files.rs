@@ -209,6 +209,27 @@ fn client_subnets_in_a_divided_network_get_the_order_of_most_addresses() {
     assert!(text.contains(", scope /24, clusters ordered as for most of the /24\n"), "{text}");
 }
 
+/// The resolver is in Belgium, and sends the private addresses of its clients, as unbound does.
+#[test]
+fn a_private_subnet_without_a_place_stands_for_the_resolver() {
+    let demo = demo();
+    fs::write(demo.path().join("config/cities.mmdb"), database(IOWA, "127.0.0.0/8"))
+        .expect("the test directory is writable");
+    fs::write(demo.path().join("config/offices"), "10.9.0.0/16 us-central1\n").expect("the test directory is writable");
+    let server = DemoServer::start(demo, &[]);
+    for subnet in [IOWA, "10.9.1.0/24"] {
+        wait_for_answer(&server, subnet, &american_clusters());
+    }
+    for subnet in ["192.168.1.0/24", "10.1.2.0/24"] {
+        wait_for_answer(&server, subnet, &sorted_addresses(&EXTERNAL[2..]));
+    }
+    let config = server.demo.path().join("config/demo.yaml").display().to_string();
+    let output = run(server.demo.path(), &[], &["explain", "--config", &config, SERVICE, "--subnet", "10.1.2.0/24"]);
+    let text = String::from_utf8(output.stdout).expect("text");
+    assert!(text.contains("(client address 127.0.0.1 is in 127.0.0.0/8, from "), "{text}");
+    assert!(text.contains("), in place of the private client subnet 10.1.2.0, scope /13\n"), "{text}");
+}
+
 #[test]
 fn an_explanation_names_the_prefix_and_the_source_of_a_location() {
     let demo = demo();

@@ -523,7 +523,6 @@ impl QuerySlot {
     /// Returns the address that determines the client's location.
     #[inline]
     fn client_address(&self) -> ClientAddress<'_> {
-        let address = self.subnet.as_ref().unwrap_or(&self.client.address);
-        ClientAddress::new(address, self.subnet.is_some()).with_progress(self.lookup_progress)
+        ClientAddress::of_query(&self.client.address, self.subnet.as_ref()).with_progress(self.lookup_progress)
     }
 }

@@ -60,7 +60,8 @@ impl fmt::Display for Explanation {
 
 impl fmt::Display for ClientLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ClientLocation { address_source, address, matched, assumed_cluster, is_equidistant, scope } = self;
+        let ClientLocation { address_source, address, private_subnet, matched, assumed_cluster, is_equidistant, scope } =
+            self;
         match matched {
             Some(matched) => {
                 match (&matched.region, matched.latitude.zip(matched.longitude)) {
@@ -77,6 +78,9 @@ impl fmt::Display for ClientLocation {
             write!(f, ", clusters ordered as for {cluster} (latency.resolvers)")?;
         }
         let Some(scope) = scope else { return Ok(()) };
+        if let Some(subnet) = private_subnet {
+            return write!(f, ", in place of the private client subnet {subnet}, scope /{scope}");
+        }
         write!(f, ", scope /{scope}")?;
         // All client subnets in a network of `subnet_bits` get one order, even if their locations differ.
         let subnet_bits = if address.is_ipv4() { SUBNET_BITS.0 } else { SUBNET_BITS.1 };

@@ -35,7 +35,7 @@ pub use regions::{
     aws_regions, cloud_region_coordinates, is_ambiguous_region, misspelt_cloud_region, qualified_region,
 };
 pub use selectors::{SelectorMap, Selectors};
-pub use special::is_special_purpose;
+pub use special::{is_special_purpose, look_up_private};
 
 use crate::model::ClusterId;
 

@@ -12,12 +12,20 @@ impl Range4 {
     fn contains(&self, addr: Ipv4Addr) -> bool {
         (addr.to_bits() ^ self.0.to_bits()) >> (32 - self.1) == 0
     }
+
+    fn shared_bits(&self, addr: Ipv4Addr) -> u32 {
+        (addr.to_bits() ^ self.0.to_bits()).leading_zeros()
+    }
 }
 
 impl Range6 {
     #[inline]
     fn contains(&self, addr: Ipv6Addr) -> bool {
         (addr.to_bits() ^ self.0.to_bits()) >> (128 - self.1) == 0
+    }
+
+    fn shared_bits(&self, addr: Ipv6Addr) -> u32 {
+        (addr.to_bits() ^ self.0.to_bits()).leading_zeros()
     }
 }
 
@@ -108,6 +116,51 @@ const GLOBAL_V6: [Range6; 8] = [
     // Drone remote ID, RFC 9374
     v6(0x2001, 0x30, 0, 0, 28),
 ];
+
+/// Ranges that many sites use at the same time, so that an address in them says nothing about a client's location.
+const PRIVATE_V4: [Range4; 6] = [
+    // Private use, RFC 1918
+    v4(10, 0, 0, 0, 8),
+    v4(172, 16, 0, 0, 12),
+    v4(192, 168, 0, 0, 16),
+    // Shared address space of carriers, RFC 6598
+    v4(100, 64, 0, 0, 10),
+    // Loopback, RFC 1122
+    v4(127, 0, 0, 0, 8),
+    // Link local, RFC 3927
+    v4(169, 254, 0, 0, 16),
+];
+
+const PRIVATE_V6: [Range6; 3] = [
+    // Unique local, RFC 4193
+    v6(0xfc00, 0, 0, 0, 7),
+    // Link local, RFC 4291
+    v6(0xfe80, 0, 0, 0, 10),
+    // The client subnet of the loopback address ::1
+    v6(0, 0, 0, 0, 56),
+];
+
+/// Returns whether a client subnet is private (RFC 7871 sections 10 and 11.3), and a prefix length: that of its private
+/// range, or else that of the largest prefix around `subnet` without a private address.
+pub fn look_up_private(subnet: IpAddr) -> (bool, u8) {
+    match subnet.to_canonical() {
+        IpAddr::V4(addr) => find_range(PRIVATE_V4.iter().map(|range| (range.shared_bits(addr), range.1))),
+        IpAddr::V6(addr) => find_range(PRIVATE_V6.iter().map(|range| (range.shared_bits(addr), range.1))),
+    }
+}
+
+/// Returns the result of [`look_up_private`]. Each item has the number of leading bits that the address shares with a
+/// range, and the prefix length of that range.
+fn find_range(ranges: impl Iterator<Item = (u32, u32)>) -> (bool, u8) {
+    let mut most_shared_bits = 0;
+    for (shared_bits, prefix_len) in ranges {
+        if shared_bits >= prefix_len {
+            return (true, prefix_len as u8);
+        }
+        most_shared_bits = most_shared_bits.max(shared_bits);
+    }
+    (false, most_shared_bits as u8 + 1)
+}
 
 /// Reports whether `addr` is not globally reachable, for example a private, loopback, link-local, multicast,
 /// documentation or reserved address.

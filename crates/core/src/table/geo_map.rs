@@ -10,7 +10,7 @@ use super::{AnswerTable, EXTERNAL, Retired, ViewIndex};
 use crate::latency::ClusterTimes;
 use crate::location::{
     ClientOrderings, ClientPosition, DistanceRank, GeoLocation, Layer, LookupProgress, OrderingId, Proximity,
-    RoundTrips, SelectorMap, Selectors, SiteRanker, UNKNOWN_LOCATION, ranks_by_time,
+    RoundTrips, SelectorMap, Selectors, SiteRanker, UNKNOWN_LOCATION, look_up_private, ranks_by_time,
 };
 use crate::memory::prefetch;
 use crate::model::{ClusterId, Label, View};
@@ -169,7 +169,21 @@ impl GeoMap {
     #[inline(always)]
     pub(super) fn look_up(&self, address: ClientAddress<'_>) -> (&[Proximity], u8) {
         let (ordering, scope) = self.orderings.look_up(address.address, address.is_subnet, address.progress);
+        if address.is_subnet && ordering == UNKNOWN_LOCATION {
+            let (ordering, scope) = self.order_of_unknown_subnet(address.address, address.source, scope);
+            return (self.proximities(ordering), scope);
+        }
         (self.proximities(ordering), scope)
+    }
+
+    /// Returns the order and the scope for a client subnet at an unknown location. `scope` is the result of its lookup.
+    #[cold]
+    #[inline(never)]
+    fn order_of_unknown_subnet(&self, subnet: &IpAddr, resolver: &IpAddr, scope: u8) -> (OrderingId, u8) {
+        match self.stands_for_resolver(subnet) {
+            (true, min_scope) => (self.orderings.look_up(resolver, false, None).0, min_scope),
+            (false, min_scope) => (UNKNOWN_LOCATION, scope.max(min_scope)),
+        }
     }
 
     /// Returns the selectors of `clients` that match a client in the view with this index, and the scope of the result.
@@ -177,9 +191,41 @@ impl GeoMap {
     pub(super) fn selectors(&self, view: ViewIndex, address: ClientAddress<'_>) -> (Selectors, u8) {
         match &self.selectors {
             None => (0, 0),
-            Some(selectors) if view == EXTERNAL => selectors.external.look_up(*address.address, address.is_subnet),
-            Some(selectors) => (selectors.by_view[view.0], 0),
+            Some(selectors) if view != EXTERNAL => (selectors.by_view[view.0], 0),
+            Some(selectors) if address.is_subnet => {
+                self.selectors_of_subnet(&selectors.external, address.address, address.source)
+            }
+            Some(selectors) => selectors.external.look_up(*address.address, false),
         }
+    }
+
+    /// Returns the selectors in `map` that match a client subnet, and the scope of the result.
+    #[inline(never)]
+    fn selectors_of_subnet(&self, map: &SelectorMap, subnet: &IpAddr, resolver: &IpAddr) -> (Selectors, u8) {
+        let (selectors, scope) = map.look_up(*subnet, true);
+        if selectors != 0 {
+            return (selectors, scope);
+        }
+        match self.stands_for_resolver(subnet) {
+            (true, min_scope) => (map.look_up(*resolver, false).0, min_scope),
+            (false, min_scope) => (0, scope.max(min_scope)),
+        }
+    }
+
+    /// Reports whether a client subnet stands for the address of the resolver that sent it (RFC 7871 section 10). That is
+    /// the case if the subnet is private, has no order of its own, and matches no selector.
+    ///
+    /// Also returns the length of a prefix whose subnets all have this result. A shorter scope would let the resolver's
+    /// cache give its own answer to a placed subnet, or the answer for an unknown public subnet to a private one.
+    pub(super) fn stands_for_resolver(&self, subnet: &IpAddr) -> (bool, u8) {
+        let (is_private, range_scope) = look_up_private(*subnet);
+        if !is_private {
+            return (false, range_scope);
+        }
+        let (ordering, ordering_scope) = self.orderings.look_up(subnet, true, None);
+        let (selectors, selectors_scope) =
+            self.selectors.as_ref().map_or((0, 0), |selectors| selectors.external.look_up(*subnet, true));
+        (ordering == UNKNOWN_LOCATION && selectors == 0, range_scope.max(ordering_scope).max(selectors_scope))
     }
 
     /// Starts to look up the location of `address`. The lookup has three steps, each prefetching the memory for the next.
@@ -210,6 +256,8 @@ pub struct ClientAddress<'a> {
     address: &'a IpAddr,
     /// True if the address is the first one of a client subnet (RFC 7871).
     is_subnet: bool,
+    /// Source address of the query, for which a [private subnet can stand](GeoMap::stands_for_resolver).
+    source: &'a IpAddr,
     /// Intermediate result of a location lookup for this address, if one was started early to prefetch memory.
     progress: Option<LookupProgress>,
 }
@@ -219,7 +267,13 @@ impl<'a> ClientAddress<'a> {
     /// Subnet option, and false if it is the source address of the query.
     #[inline]
     pub fn new(address: &'a IpAddr, is_subnet: bool) -> ClientAddress<'a> {
-        ClientAddress { address, is_subnet, progress: None }
+        ClientAddress { address, is_subnet, source: address, progress: None }
+    }
+
+    /// Wraps the addresses of a query: its `source`, and the first address of its client subnet if the listener uses one.
+    #[inline]
+    pub fn of_query(source: &'a IpAddr, subnet: Option<&'a IpAddr>) -> ClientAddress<'a> {
+        ClientAddress { source, ..ClientAddress::new(subnet.unwrap_or(source), subnet.is_some()) }
     }
 
     /// Attaches a partly done location lookup of this address, so that it is resumed. `progress` must come from

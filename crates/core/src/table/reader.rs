@@ -380,6 +380,12 @@ impl PinnedTable<'_> {
         ClientContext { selectors, selectors_scope, ..context }
     }
 
+    /// Reports whether an external client in `subnet` is located by the source address of its query, because the subnet
+    /// is private and has no place.
+    pub fn stands_for_resolver(&self, subnet: &IpAddr) -> bool {
+        self.geo_map.stands_for_resolver(subnet).0
+    }
+
     /// Reports whether a cluster [is assumed to have failed](TableReader::with_failed).
     pub(crate) fn is_assumed_failed(&self, cluster: &Label) -> bool {
         self.failed.contains(cluster)

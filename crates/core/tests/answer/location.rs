@@ -14,7 +14,9 @@ use signpost_core::answer::Transport;
 use signpost_core::dns::zonefile;
 use signpost_core::location::{ClusterSite, Coordinates, GeoLocation, RegionDistances, distance_ranks};
 use signpost_core::model::{AvailabilityZone, Region, View};
-use signpost_core::settings::{AnswerMode, ClusterConfig, Config, LocationConfig, PlaceList};
+use signpost_core::settings::{
+    AnswerMode, ClientRule, ClientSelector, ClusterConfig, Config, LocationConfig, OrderEntry, PlaceList,
+};
 use signpost_core::table::GeoMap;
 use signpost_core::test_support::test_query::TestQuery;
 use signpost_core::test_support::*;
@@ -26,14 +28,15 @@ fn region(n: usize) -> Region {
     Region(REGIONS[n].into())
 }
 
-/// Generates prefixes in a small address space, so that many are nested.
+/// Generates prefixes in a small address space, so that many are nested. Some contain the resolver instead.
 fn prefix() -> impl Strategy<Value = IpNet> {
     let v4 = (any::<u16>(), 14u8..=27)
         .prop_map(|(host, bits)| IpNet::new(Ipv4Addr::from_bits(0x0a00_0000 | u32::from(host) << 2).into(), bits));
     let v6 = (any::<u16>(), 38u8..=60).prop_map(|(host, bits)| {
         IpNet::new(Ipv6Addr::from_bits(0x2001_0db8 << 96 | u128::from(host) << 68).into(), bits)
     });
-    prop_oneof![v4, v6].prop_map(|net| net.expect("a prefix").trunc())
+    let resolver = Just(IpNet::new(Ipv4Addr::LOCALHOST.into(), 8));
+    prop_oneof![5 => v4, 5 => v6, 1 => resolver].prop_map(|net| net.expect("a prefix").trunc())
 }
 
 /// Generates client subnets as resolvers send them, in the same address space.
@@ -288,6 +291,100 @@ fn answers_that_do_not_depend_on_location_have_scope_zero() {
             assert_eq!(scope(&message, subnet), expected, "{name} {rtype}");
         }
     }
+}
+
+/// Address of a resolver in London, and its network.
+const LONDON: IpAddr = IpAddr::V4(Ipv4Addr::new(81, 0, 0, 53));
+const LONDON_NETWORK: &str = "81.0.0.0/24";
+
+/// Numbers of the clusters of [`three_continents`].
+const VIRGINIA: u8 = 0;
+const IRELAND: u8 = 1;
+const TOKYO: u8 = 2;
+const ANY_CLUSTER: &[u8] = &[VIRGINIA, IRELAND, TOKYO];
+
+/// Returns a server with three clusters. `places` has networks with their nearest cluster, and `fences` has networks with
+/// their only cluster.
+fn three_continents(places: &[(&str, u8)], fences: &[(&str, u8)]) -> TestServer {
+    let regions = ["us-east-1", "eu-west-1", "ap-northeast-1"];
+    let mut config = config((0..3).map(|n| cluster(&format!("c{n}"), regions[n])).collect());
+    for (net, cluster) in places {
+        let region = Region(regions[usize::from(*cluster)].into());
+        let cidrs = vec![net.parse().unwrap()];
+        config.location.places.push(PlaceList::Inline { region, availability_zone: None, cidrs });
+    }
+    let rules = fences.iter().map(|(net, cluster)| ClientRule {
+        clients: ClientSelector { cidrs: vec![net.parse().unwrap()], ..ClientSelector::default() },
+        order: [(label(&format!("c{cluster}")), OrderEntry::default())].into_iter().collect(),
+    });
+    config.zones[0].clients = rules.collect();
+    let mut server = TestServer::new(config, ZONE_FILE).synced();
+    let backend = |n: u16| load_balancer(n, &format!("10.{n}.0.1"), &[&format!("104.0.0.{n}")]);
+    server.publish(key("ns", "svc"), (0..3).map(backend).collect());
+    server
+}
+
+/// Asserts the clusters and the scope that the resolver in London gets for each client subnet, on all paths.
+fn assert_answers_in_london(server: &mut TestServer, cases: &[(&str, &[u8], u8)]) {
+    for &(subnet, clusters, expected_scope) in cases {
+        let subnet: IpNet = subnet.parse().unwrap();
+        let query = with_subnet(TestQuery::new(&format!("svc.ns.{ZONE}"), 1), subnet).to_vec();
+        for transport in [Transport::Udp, Transport::Tcp] {
+            let (answer, _) = server.exchange_from(LONDON, View::External, transport, &query).unwrap();
+            let message = Message::from_vec(&answer).unwrap();
+            let mut seen = Vec::from_iter(message.answers.iter().map(|record| match &record.data {
+                RData::A(address) => address.0.octets()[3],
+                other => panic!("{other}"),
+            }));
+            seen.sort_unstable();
+            assert_eq!((&seen[..], scope(&message, subnet)), (clusters, expected_scope), "{subnet} {transport:?}");
+        }
+    }
+}
+
+/// Checks RFC 7871 section 10. No scope may contain both a subnet that stands for the resolver and one that does not.
+#[test]
+fn a_private_subnet_without_a_place_gets_the_order_of_the_resolver() {
+    let mut server = three_continents(&[(LONDON_NETWORK, IRELAND), ("10.9.0.0/16", TOKYO)], &[]);
+    assert_answers_in_london(
+        &mut server,
+        &[
+            ("0.0.0.0/0", &[IRELAND], 0),
+            ("172.31.255.0/24", &[IRELAND], 12),
+            ("192.168.1.0/24", &[IRELAND], 16),
+            ("100.127.0.0/24", &[IRELAND], 10),
+            ("127.0.0.0/24", &[IRELAND], 8),
+            ("169.254.1.0/24", &[IRELAND], 16),
+            ("fd12:3456::/56", &[IRELAND], 7),
+            ("fe80::/56", &[IRELAND], 10),
+            ("::/56", &[IRELAND], 56),
+            // A place keeps its order, and the scopes around it leave it out.
+            ("10.9.1.0/24", &[TOKYO], 16),
+            ("10.1.2.0/24", &[IRELAND], 13),
+            ("10.200.0.0/24", &[IRELAND], 9),
+            // Public subnets stay unknown, and their scopes leave out the private ranges.
+            ("11.0.0.0/24", ANY_CLUSTER, 8),
+            ("172.32.0.0/24", ANY_CLUSTER, 11),
+            ("192.169.0.0/24", ANY_CLUSTER, 16),
+            ("2001:db8::/56", ANY_CLUSTER, 3),
+        ],
+    );
+}
+
+#[test]
+fn a_private_subnet_without_a_place_is_inside_the_fence_of_the_resolver() {
+    let fences = [(LONDON_NETWORK, VIRGINIA), ("192.168.7.0/24", TOKYO)];
+    let cases: [(&str, &[u8], u8); 4] = [
+        ("172.16.0.0/24", &[VIRGINIA], 12),
+        ("192.168.7.0/24", &[TOKYO], 24),
+        ("192.168.1.0/24", &[VIRGINIA], 22),
+        ("11.0.0.0/24", ANY_CLUSTER, 8),
+    ];
+    assert_answers_in_london(&mut three_continents(&[], &fences), &cases);
+
+    let mut with_places = three_continents(&[(LONDON_NETWORK, IRELAND), ("10.9.0.0/16", TOKYO)], &fences);
+    assert_answers_in_london(&mut with_places, &cases);
+    assert_answers_in_london(&mut with_places, &[("10.9.1.0/24", &[TOKYO], 16), ("10.1.2.0/24", &[VIRGINIA], 13)]);
 }
 
 /// Checks that a worker continues with the old data while it answers a batch, and that the publisher frees

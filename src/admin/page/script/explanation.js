@@ -122,11 +122,12 @@ function distanceText({ roundTripMilliseconds, distanceKm }) {
     return distanceKm === null ? null : `${count(distanceKm)} km`;
 }
 
-function locationText({ address, addressSource, matched, scope }) {
+function locationText({ address, addressSource, privateSubnet, matched, scope }) {
     const text = matched
         ? `${matched.milliseconds ? 'measured' : regionText(matched)} (${addressSource} ${address} is in ${matched.prefix}, from ${matched.source})`
         : `unknown (${addressSource} ${address})`;
-    return `${text}${scope === null ? '' : `, scope /${scope}`}`;
+    const replaced = privateSubnet ? `, in place of the private client subnet ${privateSubnet}` : '';
+    return `${text}${replaced}${scope === null ? '' : `, scope /${scope}`}`;
 }
 
 function loadCell(load) {
