@@ -39,7 +39,7 @@ use crate::report::outline::outline;
 use crate::report::rate_limit::LimitReports;
 use crate::report::reloads::ReloadLog;
 use crate::report::services::{ServiceFilter, ServicePage};
-use crate::report::status::{ServerStatus, StatusRequest, missing_databases};
+use crate::report::status::{ServerStatus, StatusRequest};
 use crate::report::traffic::RecentTraffic;
 use crate::source::status::SourceStatus;
 
@@ -125,6 +125,8 @@ pub struct AdminState {
     pub control_plane: Arc<ControlPlaneClient>,
     pub history: Arc<History>,
     pub reloads: Arc<ReloadLog>,
+    /// Function that returns a sentence for each location file that is missing or broken.
+    pub location_problems: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     /// Status of the connection to the API server whose Secrets register clusters.
     pub cluster_secrets: Arc<SourceStatus>,
 }
@@ -244,7 +246,7 @@ async fn show_status(State(state): State<AdminState>, request: Parameters<Status
     }
     let active = state.config.load();
     status.problems.extend(state.reloads.problems(&active.config));
-    status.problems.extend(missing_databases(&active.config));
+    status.problems.extend((state.location_problems)());
     status.problems.extend(crate::config::signing::validation_problems(&active.config, &active.zones));
     for expiry in state.cluster_secrets.expiries().iter().filter(|expiry| expiry.is_near) {
         status.problems.push(format!("clusterSecrets: {expiry}"));
@@ -364,6 +366,7 @@ mod tests {
             reports: ReportSources::new(config, reader, inspector, Arc::new(|_, _| None)),
             control_plane: Arc::default(),
             history: Arc::default(),
+            location_problems: Arc::new(Vec::new),
             reloads: Arc::new(ReloadLog::new(&crate::config::ConfigOrigin::Options(String::new()))),
             cluster_secrets: Arc::new(SourceStatus::new(Instant::now())),
         };

@@ -28,8 +28,8 @@ use config_watch::ConfigWatch;
 pub use driver::{ClusterHandle, Driver, DriverStatus, MAX_QUEUED_UPDATES};
 use futures::FutureExt;
 pub use loaded_config::LoadedConfig;
-use location_files::LocationFilesWatcher;
-pub use location_files::{LocationFileError, LocationFilesReport, location_lookup, read_location_files};
+use location_files::{ActiveLocations, LocationFilesWatcher};
+pub use location_files::{LocationFileError, Locations, location_lookup};
 pub use offline::Offline;
 use registered_clusters::{restore_registrations, write_registration_metrics};
 use reload::prepare_secrets;
@@ -69,6 +69,7 @@ use crate::publish;
 use crate::query_log::{QueryLog, QueryLogWriter};
 use crate::report::rate_limit::{self, LimitReports};
 use crate::report::reloads::ReloadLog;
+use crate::report::status::SyncState;
 use crate::report::traffic::count_answers;
 use crate::report::{InspectorClient, ReportSources, describe_view};
 use crate::source::SourceMessage;
@@ -92,7 +93,7 @@ pub enum DaemonError {
     #[error("{0}")]
     Zone(String),
     #[error("{0}")]
-    LocationFile(LocationFileError),
+    LocationFile(String),
     #[error("{0}")]
     Certificate(CertificateError),
     #[error("{0}")]
@@ -167,6 +168,7 @@ struct Daemon {
     sources: Sources,
     tasks: Tasks,
     stopped_driver: StoppedDriver,
+    locations: ActiveLocations,
     /// Locations of clusters according to their nodes.
     discovered: Arc<DiscoveredPlaces>,
     registrations: Arc<Registrations>,
@@ -184,7 +186,7 @@ struct Daemon {
     certificates: Certificates,
     activated: ActivatedSockets,
     xdp: XdpService,
-    /// Time at which the server starts answering even if clusters have not synced; `None` once queries are answered.
+    /// Time at which the server starts answering even if data is missing; `None` once queries are answered.
     sync_deadline: Option<Instant>,
     /// Instance from which this one has copied its snapshots. It determines the clusters for which the start waits.
     sibling: Sibling,
@@ -198,13 +200,12 @@ impl Daemon {
         let discovered = Arc::<DiscoveredPlaces>::default();
         let reloads = Arc::new(ReloadLog::new(&origin));
         let mut config = origin.load().map_err(DaemonError::Config)?;
-        downloads::fetch_missing(&config);
         let sibling = Sibling::copy_snapshots(&config).await;
         restore_registrations(&mut config, &registrations);
         restore_places(&mut config, &discovered);
-        let loaded = LoadedConfig::read_files(config)?;
+        let loaded = LoadedConfig::read_files(config, None)?;
         loaded.log_warnings();
-        let LoadedConfig { config, zones, geo_map, location_files, certificates } = loaded;
+        let LoadedConfig { config, zones, locations, certificates } = loaded;
 
         // Credentials and addresses are checked before any task starts.
         let prepared = prepare_sources(&config, |_| true).await?;
@@ -222,7 +223,8 @@ impl Daemon {
 
         let seed = getrandom::u64().map_err(DaemonError::Random)?;
         let (mut publisher, reader) = Publisher::new(config.clone(), &zones, seed);
-        publisher.set_geo_map(geo_map);
+        publisher.set_geo_map(locations.geo_map());
+        let locations = ActiveLocations::new(Arc::new(locations));
         let active = ActiveConfig { config: config.clone(), zones }.share();
         let challenges = publisher.challenge_publisher();
         let resources =
@@ -230,8 +232,12 @@ impl Daemon {
         let xdp = XdpService::start(resources.clone()).map_err(DaemonError::Xdp)?;
         let labels = metrics.clone();
         publisher.label_zones(move |zone| labels.zone_label(zone));
-        let location_watcher =
-            LocationFilesWatcher::new(config.clone(), location_files, publisher.geo_map_publisher(), metrics.clone());
+        let location_watcher = LocationFilesWatcher::new(
+            config.clone(),
+            locations.clone(),
+            publisher.geo_map_publisher(),
+            metrics.clone(),
+        );
 
         let (mut driver, inspector) = Driver::new(started, publisher, seed);
         let driver_status = driver.status().clone();
@@ -244,6 +250,7 @@ impl Daemon {
         let peer_server = PeerServer::new(active.clone(), driver_status.cluster_copy.clone());
         let scraped_peer_server = peer_server.clone();
         metrics.add_source(move |scrape| scraped_peer_server.write_metrics(scrape));
+        let reported_locations = locations.subscribe();
         let admin_state = AdminState {
             reports: ReportSources::new(active.clone(), reader.clone(), inspector.clone(), location_lookup()),
             config: active,
@@ -253,6 +260,7 @@ impl Daemon {
             control_plane: Arc::default(),
             history: driver_status.history.clone(),
             reloads,
+            location_problems: Arc::new(move || reported_locations.borrow().problems()),
             cluster_secrets: registrations.status.clone(),
         };
         let admin = config.admin.map(bind_admin).transpose()?;
@@ -286,6 +294,7 @@ impl Daemon {
             sources,
             tasks,
             stopped_driver,
+            locations,
             discovered,
             registrations,
             apply_discovered_at: None,
@@ -365,24 +374,59 @@ impl Daemon {
         Ok(())
     }
 
-    /// Starts the listeners if the wait for the clusters is over. Otherwise, updates the reasons that `/readyz` shows.
+    /// Starts the listeners if the wait for clusters and locations is over. Otherwise, updates the reasons that `/readyz`
+    /// shows.
     async fn start_if_synced(&mut self) -> Result<(), DaemonError> {
         let Some(deadline) = self.sync_deadline else { return Ok(()) };
+        let is_overdue = Instant::now() >= deadline;
+        let mut reasons = self.reasons_to_wait();
+        // The first answer must already have the regions from the nodes.
+        if (reasons.is_empty() || is_overdue) && self.discovered.apply_to(&mut self.config.clusters.clone()) {
+            self.apply_discovered().await?;
+            reasons = self.reasons_to_wait();
+        }
+        if !reasons.is_empty() && !is_overdue {
+            self.admin_state.readiness.set(reasons);
+            return Ok(());
+        }
+
         let unsynced = self.unsynced();
         if !unsynced.is_empty() {
-            if Instant::now() < deadline {
-                self.admin_state.readiness.set(unsynced.iter().map(|name| format!("{name}: not synced")).collect());
-                return Ok(());
-            }
             warn!(
                 clusters = unsynced.join(", "),
                 "clusters not synced in time; without their snapshots, unknown names get SERVFAIL for up to 60 s"
             );
         }
+        let missing = self.missing_locations();
+        if !missing.is_empty() {
+            warn!(missing = missing.join(", "), "locations not known in time; clients may get distant clusters");
+        }
         self.start_listeners()
     }
 
-    /// Starts to answer queries: all clusters are synced or the wait for them is over.
+    fn reasons_to_wait(&self) -> Vec<String> {
+        let mut reasons = Vec::from_iter(self.unsynced().iter().map(|name| format!("{name}: not synced")));
+        reasons.extend(self.missing_locations());
+        reasons
+    }
+
+    /// Describes the regions of clusters and the databases for which the start waits.
+    fn missing_locations(&self) -> Vec<String> {
+        let mut missing = Vec::new();
+        for (name, state) in self.driver_status.sync_states() {
+            let has_region = self.config.find_cluster(&name).is_some_and(|(_, cluster)| cluster.region.is_some());
+            // The API server of a cluster that is not synced may be down, and must not delay a start from its snapshot.
+            if state == SyncState::Synced && !has_region && self.discovered.is_pending(&name) {
+                missing.push(format!("{name}: nodes not read"));
+            }
+        }
+        for path in self.locations.borrow().awaited_downloads() {
+            missing.push(format!("{}: not downloaded", path.display()));
+        }
+        missing
+    }
+
+    /// Starts to answer queries: nothing is missing, or the wait is over.
     fn start_listeners(&mut self) -> Result<(), DaemonError> {
         for listener in self.config.listeners.clone() {
             let bound =
@@ -515,6 +559,7 @@ impl Daemon {
             // Registered before the check, so that a cluster that syncs in between is not missed.
             let status = self.driver_status.clone();
             let synced = status.synced.notified();
+            let mut locations = self.locations.subscribe();
             self.start_if_synced().await?;
 
             let sync_deadline = self.sync_deadline;
@@ -544,6 +589,7 @@ impl Daemon {
                     self.discovery_pause_end = Instant::now() + start.elapsed() * DISCOVERY_PAUSE_FACTOR;
                 }
                 () = synced, if sync_deadline.is_some() => {}
+                _ = locations.changed(), if sync_deadline.is_some() => {}
                 ended = self.tasks.next_end() => {
                     // A dry run of `signpost publish` ends by itself.
                     let is_publish = ended.name == TaskName::Publish;

@@ -463,11 +463,11 @@ impl Metrics {
         scrape.gauge("signpost_location_memory_bytes", help, &[], location.memory_bytes);
         let help = "Invalid lines and unused prefixes in location files.";
         scrape.gauge("signpost_location_entries_rejected", help, &[], location.rejected_entries);
-        let help = "Location files that could not be read.";
+        let help = "Location files that are missing or broken.";
         scrape.gauge("signpost_location_unreadable_files", help, &[], location.unreadable_files);
         let help = "Reloads of changed location files, by result.";
         self.location_reloads.write(scrape, "signpost_location_reloads_total", "result", help);
-        let help = "Downloads of location databases after the start, by result.";
+        let help = "Downloads of location databases, by result.";
         self.location_downloads.write(scrape, "signpost_location_downloads_total", "result", help);
     }
 

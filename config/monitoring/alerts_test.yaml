@@ -419,6 +419,19 @@ tests:
               summary: 1 of the instances cannot read the peer berlin. They miss failed pods, votes and drains there.
               runbook: docs/operations.md#signpostpeerlinkdown
       - {eval_time: 12m, alertname: SignpostPeerLinkDown, exp_alerts: []}
+  - interval: 1m
+    input_series:
+      - {series: 'signpost_location_unreadable_files{instance="a"}', values: 1x6}
+      # The download succeeds soon after the start.
+      - {series: 'signpost_location_unreadable_files{instance="b"}', values: 1 1 0x4}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: SignpostLocationFileUnusable
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a has a missing or broken location file. Clients may get distant clusters.
+              runbook: docs/operations.md#signpostlocationfileunusable
   - interval: 4m
     input_series:
       - {series: 'signpost_location_downloads_total{instance="a", result="rejected"}', values: 0 1 1 2 2 3 3 4 4 5 5}

@@ -14,32 +14,46 @@ use jiff::civil::Date;
 use jiff::tz::Offset;
 use signpost_core::location::sample_records;
 use signpost_core::settings::Config;
+use signpost_kube::{Backoff, BackoffConfig};
 use tracing::{info, warn};
 
 use super::location_files::MAX_DATABASE_SIZE;
 use crate::config::SharedConfig;
 use crate::files::POLL_INTERVAL;
 use crate::files::atomic::{FileReplacement, PRIVATE, create_private_directory};
+use crate::health::random_number;
 use crate::metrics::{Metrics, ReloadResult};
 
 /// Age at which a file is downloaded again. Free databases change monthly.
 const MAX_AGE: Duration = Duration::from_secs(7 * 86_400);
 
-/// Pause after a failed download.
-const RETRY_INTERVAL: Duration = Duration::from_secs(600);
+/// Pauses after failed downloads.
+const BACKOFF: BackoffConfig =
+    BackoffConfig { initial: Duration::from_secs(1), max: Duration::from_secs(600), max_retry_after: Duration::ZERO };
 
-/// Time limits for a connection, and for a whole download.
+/// Time limit for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for a whole download. It suffices for 60 MB at 1 Mbit/s. The head of the response has no shorter limit, because
+/// ureq applies `timeout_recv_response` to the body too.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// First octets of a gzip file (RFC 1952 section 2.3.1).
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// Downloads the files that do not exist, so that the first answers have locations. Blocks for up to `limits.syncWait`.
-pub fn fetch_missing(config: &Config) {
-    let deadline = Instant::now() + config.limits.sync_wait;
-    for (url, file) in sources(config).into_iter().filter(|(_, file)| !file.exists()) {
-        fetch(&url, &file, deadline);
+/// State of a database whose last download has failed.
+struct Retry {
+    backoff: Backoff,
+    due: Instant,
+}
+
+impl Retry {
+    fn new() -> Retry {
+        Retry { backoff: Backoff::new(BACKOFF), due: Instant::now() }
+    }
+
+    fn record_failure(&mut self) {
+        let now = Instant::now();
+        self.due = now + self.backoff.record_failure(0, now, None, random_number());
     }
 }
 
@@ -48,15 +62,20 @@ pub async fn follow(active: SharedConfig, metrics: Arc<Metrics>) {
     // URL from which each file was last downloaded.
     let mut origins: HashMap<_, _> =
         sources(&active.load().config).into_iter().map(|(url, file)| (file, url)).collect();
-    let mut failures: HashMap<String, Instant> = HashMap::new();
+    let mut retries: HashMap<(String, PathBuf), Retry> = HashMap::new();
     loop {
-        failures.retain(|_, time| time.elapsed() < RETRY_INTERVAL);
         let current = sources(&active.load().config);
-        for (url, file) in current {
+        retries.retain(|source, _| current.contains(source));
+        for source in current {
+            let (url, file) = source.clone();
             let modified = fs::metadata(&file).and_then(|metadata| metadata.modified());
             let is_recent = modified.is_ok_and(|time| time.elapsed().unwrap_or_default() < MAX_AGE);
             let has_same_url = origins.get(&file) == Some(&url);
-            if failures.contains_key(&url) || (is_recent && has_same_url) {
+            if is_recent && has_same_url {
+                retries.remove(&source);
+                continue;
+            }
+            if retries.get(&source).is_some_and(|retry| Instant::now() < retry.due) {
                 continue;
             }
             let from = url.clone();
@@ -65,12 +84,14 @@ pub async fn follow(active: SharedConfig, metrics: Arc<Metrics>) {
             if download.await.unwrap_or(false) {
                 metrics.location_downloads.increment(ReloadResult::Applied);
                 origins.insert(file, url);
+                retries.remove(&source);
             } else {
                 metrics.location_downloads.increment(ReloadResult::Rejected);
-                failures.insert(url, Instant::now());
+                retries.entry(source).or_insert_with(Retry::new).record_failure();
             }
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        let next = retries.values().map(|retry| retry.due).fold(Instant::now() + POLL_INTERVAL, Instant::min);
+        tokio::time::sleep_until(next.into()).await;
     }
 }
 

@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use signpost_core::dns::zonefile::ZoneData;
 use signpost_core::settings::Config;
-use signpost_core::table::GeoMap;
 use tracing::warn;
 
-use super::{DaemonError, LocationFilesReport, read_location_files};
+use super::{DaemonError, Locations};
 use crate::config::{ConfigOrigin, load_zones, signing};
 use crate::net::Certificates;
 use crate::source::access::digest_kubeconfigs;
@@ -19,24 +18,24 @@ pub struct LoadedConfig {
     /// Zone files in the order of `config.zones`.
     pub zones: Arc<Vec<ZoneData>>,
     /// Client locations. An unusable location file does not prevent the start.
-    pub geo_map: GeoMap,
-    pub location_files: LocationFilesReport,
+    pub locations: Locations,
     pub certificates: Certificates,
 }
 
 impl LoadedConfig {
     pub fn load(path: &Path) -> Result<LoadedConfig, DaemonError> {
-        LoadedConfig::read_files(ConfigOrigin::File(path.to_owned()).load().map_err(DaemonError::Config)?)
+        LoadedConfig::read_files(ConfigOrigin::File(path.to_owned()).load().map_err(DaemonError::Config)?, None)
     }
 
     /// Reads the files that `config` names. It must already have the discovered locations and the registered clusters.
-    pub(super) fn read_files(mut config: Config) -> Result<LoadedConfig, DaemonError> {
+    /// `previous` are the client locations in use.
+    pub(super) fn read_files(mut config: Config, previous: Option<&Locations>) -> Result<LoadedConfig, DaemonError> {
         let sources = config.clusters.iter().map(|cluster| &cluster.source);
         config.kubeconfig_digests = digest_kubeconfigs(sources);
         let zones = load_zones(&config).map_err(DaemonError::Zone)?;
         let certificates = Certificates::load(&config.listeners).map_err(DaemonError::Certificate)?;
-        let (geo_map, location_files) = read_location_files(&config);
-        Ok(LoadedConfig { config: Arc::new(config), zones: Arc::new(zones), geo_map, location_files, certificates })
+        let locations = Locations::read(&config, previous);
+        Ok(LoadedConfig { config: Arc::new(config), zones: Arc::new(zones), locations, certificates })
     }
 
     pub(super) fn log_warnings(&self) {
@@ -56,6 +55,6 @@ impl LoadedConfig {
         for warning in self.config.location_warnings() {
             warn!("{warning}");
         }
-        self.location_files.log_errors();
+        self.locations.log_errors();
     }
 }

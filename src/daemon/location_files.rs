@@ -1,4 +1,8 @@
-//! Files with client locations. They are read at the start, with each configuration, and when they change.
+//! Files with client locations. They are read at the start, and again when they or their settings change.
+
+mod inputs;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -18,13 +22,16 @@ use signpost_core::model::count_of;
 use signpost_core::settings::{Config, Database, PlaceList};
 use signpost_core::table::{DatabaseLayer, GeoLayer, GeoMap, GeoMapPublisher, cluster_clients, inline_places};
 use tokio::sync::oneshot;
+use tokio::sync::watch::Sender;
 use tokio::task::block_in_place;
 use tracing::{info, warn};
 
+use self::inputs::{LayerInputs, MapInputs};
 use super::driver::drop_when_unused;
 use crate::files::{FileStamp, POLL_INTERVAL, watch};
 use crate::metrics::{LocationSample, Metrics, ReloadResult};
 use crate::report::explain::{LocationLookup, LocationMatch};
+use crate::report::status::LOCATION_PROBLEM;
 use crate::system;
 
 /// Time for which a changed file must stay the same before it is read. A download can pause between its parts.
@@ -41,22 +48,46 @@ const MAX_CACHED_LOCATIONS: usize = 64;
 /// Maximum number of invalid lines that are reported for each file.
 const MAX_REPORTED_LINES: usize = 20;
 
-/// Result of reading all location files.
-pub struct LocationFilesReport {
-    pub errors: Vec<LocationFileError>,
-    /// File metadata by which a later change is detected, for each file when it was read, in the order of [`files`].
-    stamps: Vec<Option<FileStamp>>,
-    /// For each location file, in the order of `files`: true if it could not be used at all.
-    unusable: Vec<bool>,
-    sample: LocationSample,
+/// Content of all location files, and the geo map that results from it for one configuration.
+pub struct Locations {
+    inputs: MapInputs,
+    /// Files in the order of [`text_files`]. Their text is kept, because a file may be broken when the next map is built.
+    texts: Vec<LocationFile<String>>,
+    databases: Vec<LocationFile<DatabaseContent>>,
+    compiled: Arc<CompiledMap>,
+}
+
+/// Result of the last attempt to read one file.
+struct LocationFile<T> {
+    path: PathBuf,
+    /// Metadata before the attempt. A difference shows that the file has changed.
+    stamp: Option<FileStamp>,
+    /// Last usable content; `None` if the file has never had any.
+    content: Option<Arc<T>>,
+    /// Reason why the file is unusable as a whole.
+    error: Option<LocationFileError>,
+}
+
+struct DatabaseContent {
+    inputs: LayerInputs,
+    layer: DatabaseLayer,
+    /// Warning that the database gives no client a location.
+    warning: Option<LocationFileError>,
+}
+
+struct CompiledMap {
+    geo_map: GeoMap,
+    /// Errors and warnings about parts of usable files.
+    errors: Vec<LocationFileError>,
+    rejected_entries: usize,
 }
 
 /// Reason why a file or a part of it is not used.
 #[derive(Debug, thiserror::Error)]
 pub enum LocationFileError {
-    #[error("{}: cannot be read: {error}; the file is ignored", path.display())]
+    #[error("{}: cannot be read: {error}", path.display())]
     Unreadable { path: PathBuf, error: io::Error },
-    #[error("{}: {error}; the file is ignored", path.display())]
+    #[error("{}: {error}", path.display())]
     Database { path: PathBuf, error: DatabaseError },
     #[error("{}: the server has not downloaded this database yet", .0.display())]
     NotDownloaded(PathBuf),
@@ -112,10 +143,15 @@ fn place_files(config: &Config) -> impl Iterator<Item = &Path> {
     })
 }
 
-/// Returns the files that map client addresses to locations: place files, the latency file, and GeoIP databases.
+/// Returns the paths of the place files, and then that of the latency file.
+fn text_files(config: &Config) -> impl Iterator<Item = &Path> {
+    place_files(config).chain(config.location.latency.file.as_deref())
+}
+
+/// Returns the files that map client addresses to locations: text files, and then GeoIP databases.
 fn files(config: &Config) -> Vec<&Path> {
     let databases = config.location.databases.iter().map(|database| database.file.as_path());
-    place_files(config).chain(config.location.latency.file.as_deref()).chain(databases).collect()
+    text_files(config).chain(databases).collect()
 }
 
 /// Returns the current metadata of the location files, in the order of [`files`].
@@ -128,86 +164,241 @@ fn parse_latencies(config: &Config, text: &str) -> (BTreeMap<IpNet, RoundTrips>,
     parse_latency_file(text, |name| ids.get(name).copied())
 }
 
-/// Reads all location files. An unusable file does not affect the others.
-pub fn read_location_files(config: &Config) -> (GeoMap, LocationFilesReport) {
-    let stamps = read_stamps(config);
-    let mut reader = LocationFilesReader::default();
-
-    let mut places = GeoLayer::new();
-    for path in place_files(config) {
-        if let Some(text) = reader.read_text_file(path) {
-            let (prefixes, invalid_lines) = parse_place_file(&text, |region| is_known(config, region));
-            places.extend(prefixes);
-            reader.reject_lines(path, invalid_lines);
+impl Locations {
+    /// Reads the location files and builds the map. Whatever is still valid in `previous` is neither read nor built again.
+    /// An unusable file keeps its content from `previous`, and does not affect the others.
+    pub fn read(config: &Config, previous: Option<&Locations>) -> Locations {
+        let old_texts = previous.map(|previous| previous.texts.as_slice()).unwrap_or_default();
+        let mut texts = Vec::new();
+        for path in text_files(config) {
+            texts.push(LocationFile::load_text(path, old_texts));
         }
-    }
-
-    let mut measured = BTreeMap::new();
-    if let Some(path) = &config.location.latency.file
-        && let Some(text) = reader.read_text_file(path)
-    {
-        let (networks, invalid_lines) = parse_latencies(config, &text);
-        measured = networks;
-        reader.reject_lines(path, invalid_lines);
-    }
-
-    let mut databases = Vec::new();
-    for database in &config.location.databases {
-        if let Some(networks) = reader.read_database_file(database, config) {
-            databases.push(networks);
+        let old_databases = previous.map(|previous| previous.databases.as_slice()).unwrap_or_default();
+        let mut databases = Vec::new();
+        for database in &config.location.databases {
+            databases.push(LocationFile::load_database(database, config, old_databases));
         }
+
+        let inputs = MapInputs::new(config);
+        let has_same_files = have_same_content(&texts, old_texts) && have_same_content(&databases, old_databases);
+        let compiled = match previous {
+            Some(previous) if has_same_files && previous.inputs == inputs => previous.compiled.clone(),
+            Some(_) | None => Arc::new(CompiledMap::new(config, &texts, &databases)),
+        };
+        Locations { inputs, texts, databases, compiled }
     }
 
-    let LocationFilesReader { mut errors, unusable, rejected_lines } = reader;
-    errors.extend(missing_codes(config, &databases));
-    let geo_map = GeoMap::with_round_trips(config, measured, places, databases);
-    let orderings = geo_map.client_orderings();
-    if orderings.omitted_prefixes() > 0 {
-        errors.push(LocationFileError::TooManyOrderings(orderings.omitted_prefixes()));
+    /// Returns a copy of the map, which shares the large tables.
+    pub fn geo_map(&self) -> GeoMap {
+        self.compiled.geo_map.clone()
     }
-    let sample = LocationSample {
-        prefixes: orderings.prefix_count() as u64,
-        orderings: orderings.orderings().count() as u64,
-        memory_bytes: orderings.memory_size() as u64,
-        rejected_entries: (rejected_lines + orderings.omitted_prefixes()) as u64,
-        unreadable_files: unusable.iter().filter(|unusable| **unusable).count() as u64,
-    };
-    (geo_map, LocationFilesReport { errors, stamps, unusable, sample })
-}
 
-/// Reader of location files, which collects their problems. It must read them in the order of [`files`].
-#[derive(Default)]
-struct LocationFilesReader {
-    /// Errors and warnings so far.
-    errors: Vec<LocationFileError>,
-    /// For each file so far: true if it could not be used at all.
-    unusable: Vec<bool>,
-    rejected_lines: usize,
-}
+    /// Returns all errors and warnings.
+    pub fn errors(&self) -> impl Iterator<Item = &LocationFileError> {
+        self.unusable_files().map(|(_, error, _)| error).chain(self.content_errors())
+    }
 
-impl LocationFilesReader {
-    /// Records whether the next file is usable. Returns its content if so.
-    fn track_outcome<T>(&mut self, content: Result<T, LocationFileError>) -> Option<T> {
-        self.unusable.push(content.is_err());
-        match content {
-            Ok(content) => Some(content),
-            Err(error) => {
-                self.errors.push(error);
-                None
+    /// Returns the errors and warnings about the content in use.
+    fn content_errors(&self) -> impl Iterator<Item = &LocationFileError> {
+        let warnings = self.databases.iter().filter_map(|file| file.content.as_ref()?.warning.as_ref());
+        warnings.chain(&self.compiled.errors)
+    }
+
+    fn unusable_files(&self) -> impl Iterator<Item = UnusableFile<'_>> {
+        let texts = self.texts.iter().filter_map(LocationFile::as_unusable);
+        texts.chain(self.databases.iter().filter_map(LocationFile::as_unusable))
+    }
+
+    /// Returns a sentence for each unusable file. The records of a DNS provider need no locations.
+    pub(super) fn problems(&self) -> Vec<String> {
+        self.unusable_files().filter(|_| !self.inputs.is_publishing).map(describe_unusable).collect()
+    }
+
+    /// Returns the databases that have no content until their download succeeds.
+    pub(super) fn awaited_downloads(&self) -> Vec<&Path> {
+        let mut paths = Vec::new();
+        for (path, error, has_content) in self.unusable_files() {
+            if matches!(error, LocationFileError::NotDownloaded(_)) && !has_content && !self.inputs.is_publishing {
+                paths.push(path);
             }
         }
+        paths
     }
 
-    /// Reads a place file or the latency file, and records whether it is usable.
-    fn read_text_file(&mut self, path: &Path) -> Option<String> {
-        self.track_outcome(
-            read_text(path).map_err(|error| LocationFileError::Unreadable { path: path.to_owned(), error }),
+    /// Returns the error of the first broken file that the configuration `running` does not name.
+    pub(super) fn broken_new_file(&self, running: &Config) -> Option<&LocationFileError> {
+        let known = files(running);
+        let found = self.unusable_files().find(|(path, error, _)| !error.is_warning() && !known.contains(path));
+        found.map(|(_, error, _)| error)
+    }
+
+    /// Logs all errors and warnings, except for missing downloads: each failed attempt has its own line.
+    pub(super) fn log_errors(&self) {
+        for file in self.unusable_files().filter(|(_, error, _)| !error.is_warning()) {
+            warn!("{}", describe_unusable(file));
+        }
+        for error in self.content_errors() {
+            warn!("{error}");
+        }
+    }
+
+    /// Returns the metadata that the files had when they were read, in the order of [`files`].
+    fn stamps(&self) -> Vec<Option<FileStamp>> {
+        self.texts.iter().map(|file| file.stamp).chain(self.databases.iter().map(|file| file.stamp)).collect()
+    }
+
+    fn sample(&self) -> LocationSample {
+        let orderings = self.compiled.geo_map.client_orderings();
+        LocationSample {
+            prefixes: orderings.prefix_count() as u64,
+            orderings: orderings.orderings().count() as u64,
+            memory_bytes: orderings.memory_size() as u64,
+            rejected_entries: self.compiled.rejected_entries as u64,
+            unreadable_files: self.problems().len() as u64,
+        }
+    }
+}
+
+/// Path of a file that is unusable as a whole, the reason, and whether earlier content of the file is in use.
+type UnusableFile<'a> = (&'a Path, &'a LocationFileError, bool);
+
+fn describe_unusable((path, error, has_content): UnusableFile<'_>) -> String {
+    let effect = if has_content { "its previous content stays in use" } else { "clients may get distant clusters" };
+    if matches!(error, LocationFileError::NotDownloaded(_)) {
+        format!("{LOCATION_PROBLEM} {} is not downloaded yet (the log shows failed attempts); {effect}", path.display())
+    } else {
+        format!("{LOCATION_PROBLEM} {error}; {effect}")
+    }
+}
+
+impl<T> LocationFile<T> {
+    /// Takes the content of `previous` if the file is unchanged and `is_valid` accepts that content. Otherwise calls `read`.
+    fn load(
+        path: &Path,
+        previous: Option<&LocationFile<T>>,
+        is_valid: impl FnOnce(&T) -> bool,
+        read: impl FnOnce() -> Result<T, LocationFileError>,
+    ) -> LocationFile<T> {
+        let stamp = FileStamp::read(path);
+        let content = previous.and_then(|previous| previous.content.clone());
+        let mut file = LocationFile { path: path.to_owned(), stamp, content, error: None };
+        // An error can end without a change of the file, for example when the process has file descriptors again.
+        let is_unchanged = previous.is_some_and(|previous| previous.stamp == stamp && previous.error.is_none());
+        if is_unchanged && file.content.as_deref().is_some_and(is_valid) {
+            return file;
+        }
+        match read() {
+            Ok(content) => file.content = Some(Arc::new(content)),
+            Err(error) => file.error = Some(error),
+        }
+        file
+    }
+
+    fn as_unusable(&self) -> Option<UnusableFile<'_>> {
+        Some((self.path.as_path(), self.error.as_ref()?, self.content.is_some()))
+    }
+}
+
+impl LocationFile<String> {
+    fn load_text(path: &Path, previous: &[Self]) -> Self {
+        LocationFile::load(
+            path,
+            previous.iter().find(|file| file.path == path),
+            |_| true,
+            || read_text(path).map_err(|error| LocationFileError::Unreadable { path: path.to_owned(), error }),
         )
     }
+}
 
+impl LocationFile<DatabaseContent> {
+    fn load_database(database: &Database, config: &Config, previous: &[Self]) -> Self {
+        // Several entries can name one file, each with its own settings.
+        let with_same_settings =
+            previous.iter().find(|file| file.content.as_ref().is_some_and(|old| old.inputs.database == *database));
+        LocationFile::load(
+            &database.file,
+            with_same_settings.or_else(|| previous.iter().find(|file| file.path == database.file)),
+            |old| old.inputs == LayerInputs::new(database, config),
+            || DatabaseContent::read(database, config),
+        )
+    }
+}
+
+/// Reports whether each file in `new` has taken over the content of the file at the same position in `old`.
+fn have_same_content<T>(new: &[LocationFile<T>], old: &[LocationFile<T>]) -> bool {
+    let old_contents = old.iter().map(|file| file.content.as_ref().map(Arc::as_ptr));
+    new.iter().map(|file| file.content.as_ref().map(Arc::as_ptr)).eq(old_contents)
+}
+
+impl DatabaseContent {
+    fn read(database: &Database, config: &Config) -> Result<DatabaseContent, LocationFileError> {
+        let path = database.file.clone();
+        let file = match open_limited(&path, MAX_DATABASE_SIZE) {
+            Ok(file) => file,
+            Err(error) if database.url.is_some() && error.kind() == io::ErrorKind::NotFound => {
+                return Err(LocationFileError::NotDownloaded(path));
+            }
+            Err(error) => return Err(LocationFileError::Unreadable { path, error }),
+        };
+        let layer = match parse_networks(&file, database, config) {
+            Ok(layer) => layer,
+            Err(error) => return Err(LocationFileError::Database { path, error }),
+        };
+        let networks = layer.network_count();
+        info!(file = %path.display(), networks, "location database read");
+        let warning = (networks == 0)
+            .then(|| LocationFileError::NoLocations { path, sample: sample_records(&file).unwrap_or_default() });
+        Ok(DatabaseContent { inputs: LayerInputs::new(database, config), layer, warning })
+    }
+}
+
+impl CompiledMap {
+    /// Builds the map. Each setting that this uses must be in [`MapInputs`].
+    fn new(config: &Config, texts: &[LocationFile<String>], databases: &[LocationFile<DatabaseContent>]) -> Self {
+        let mut rejected = RejectedLines::default();
+        let (place_texts, latency_texts) = texts.split_at(place_files(config).count());
+
+        let mut places = GeoLayer::new();
+        for file in place_texts {
+            if let Some(text) = &file.content {
+                let (prefixes, invalid_lines) = parse_place_file(text, |region| is_known(config, region));
+                places.extend(prefixes);
+                rejected.add(&file.path, invalid_lines);
+            }
+        }
+
+        let mut measured = BTreeMap::new();
+        if let Some(file) = latency_texts.first()
+            && let Some(text) = &file.content
+        {
+            let (networks, invalid_lines) = parse_latencies(config, text);
+            measured = networks;
+            rejected.add(&file.path, invalid_lines);
+        }
+
+        let layers = Vec::from_iter(databases.iter().filter_map(|file| Some(file.content.as_ref()?.layer.clone())));
+        let RejectedLines { mut errors, count } = rejected;
+        errors.extend(missing_codes(config, &layers));
+        let geo_map = GeoMap::with_round_trips(config, measured, places, layers);
+        let omitted = geo_map.client_orderings().omitted_prefixes();
+        if omitted > 0 {
+            errors.push(LocationFileError::TooManyOrderings(omitted));
+        }
+        CompiledMap { geo_map, errors, rejected_entries: count + omitted }
+    }
+}
+
+/// Invalid lines of the text files.
+#[derive(Default)]
+struct RejectedLines {
+    errors: Vec<LocationFileError>,
+    count: usize,
+}
+
+impl RejectedLines {
     /// Counts the invalid lines of a file, and reports the first [`MAX_REPORTED_LINES`].
-    fn reject_lines(&mut self, path: &Path, lines: Vec<PlaceFileError>) {
-        self.rejected_lines += lines.len();
+    fn add(&mut self, path: &Path, lines: Vec<PlaceFileError>) {
+        self.count += lines.len();
         let more = lines.len().saturating_sub(MAX_REPORTED_LINES);
         for line in lines.into_iter().take(MAX_REPORTED_LINES) {
             self.errors.push(LocationFileError::Line { path: path.to_owned(), line });
@@ -215,25 +406,6 @@ impl LocationFilesReader {
         if more > 0 {
             self.errors.push(LocationFileError::MoreLines { path: path.to_owned(), more });
         }
-    }
-
-    /// Returns the prefixes of a database with their locations, or `None` if it is unusable. A database without locations
-    /// is usable, but gets a [warning](LocationFileError::is_warning) in `errors`.
-    fn read_database_file(&mut self, database: &Database, config: &Config) -> Option<DatabaseLayer> {
-        let path = database.file.clone();
-        let outcome = match open_limited(&path, MAX_DATABASE_SIZE) {
-            Ok(file) => {
-                let networks = parse_networks(&file, database, config);
-                if networks.as_ref().is_ok_and(|layer| layer.network_count() == 0) {
-                    let sample = sample_records(&file).unwrap_or_default();
-                    self.errors.push(LocationFileError::NoLocations { path: path.clone(), sample });
-                }
-                networks.map_err(|error| LocationFileError::Database { path, error })
-            }
-            Err(_) if database.url.is_some() && !path.exists() => Err(LocationFileError::NotDownloaded(path)),
-            Err(error) => Err(LocationFileError::Unreadable { path, error }),
-        };
-        self.track_outcome(outcome)
     }
 }
 
@@ -364,22 +536,6 @@ fn find_in_databases(config: &Config, address: IpAddr) -> Option<SourcedLocation
     })
 }
 
-impl LocationFilesReport {
-    pub fn log_errors(&self) {
-        for error in &self.errors {
-            warn!("{error}");
-        }
-    }
-
-    /// Removes and returns the error of the first file that is unusable as a whole.
-    pub fn take_unusable_file(&mut self) -> Option<LocationFileError> {
-        let index = self.errors.iter().position(|error| {
-            matches!(error, LocationFileError::Unreadable { .. } | LocationFileError::Database { .. })
-        })?;
-        Some(self.errors.swap_remove(index))
-    }
-}
-
 /// Reports whether clusters can be ranked by distance from `region`: it has coordinates, a configured distance, or a
 /// cluster in it.
 fn is_known(config: &Config, region: &Region) -> bool {
@@ -437,13 +593,13 @@ fn open_limited(path: &Path, limit: u64) -> io::Result<File> {
     Ok(file)
 }
 
-/// Reads all location files on a thread with low priority. Returns `None` if the thread cannot be started.
-fn read_in_background(config: Arc<Config>) -> Option<oneshot::Receiver<(GeoMap, LocationFilesReport)>> {
+/// Reads the changed location files on a thread with low priority. Returns `None` if the thread cannot be started.
+fn read_in_background(config: Arc<Config>, previous: Arc<Locations>) -> Option<oneshot::Receiver<Locations>> {
     let (done, result) = oneshot::channel();
     let spawned = std::thread::Builder::new().name("location-files".to_owned()).spawn(move || {
         system::lower_thread_priority(NICENESS);
         // Sending fails if the configuration has changed in the meantime.
-        let _ = done.send(read_location_files(&config));
+        let _ = done.send(Locations::read(&config, Some(&previous)));
     });
     match spawned {
         Ok(_) => Some(result),
@@ -454,67 +610,74 @@ fn read_in_background(config: Arc<Config>) -> Option<oneshot::Receiver<(GeoMap, 
     }
 }
 
+/// Locations from which the server answers. Subscribers learn of a change after its map is published.
+pub(super) type ActiveLocations = Sender<Arc<Locations>>;
+
 /// Task that reloads the location files of a configuration when they change.
-pub struct LocationFilesWatcher {
+pub(super) struct LocationFilesWatcher {
     config: Arc<Config>,
+    active: ActiveLocations,
     geo_map_publisher: GeoMapPublisher,
     metrics: Arc<Metrics>,
-    /// Metadata of each location file when it was last read. A difference shows that the file has changed.
-    stamps: Vec<Option<FileStamp>>,
-    unusable: Vec<bool>,
 }
 
 impl LocationFilesWatcher {
-    /// Creates a watcher for the location files. `report` is the result of the last read, whose geo map must already be
-    /// published. While the watcher runs, no other code may publish locations or replace the record table.
+    /// Creates a watcher for the location files. The geo map of `active` must already be published. While the watcher runs,
+    /// no other code may publish locations or replace the record table.
     pub fn new(
         config: Arc<Config>,
-        report: LocationFilesReport,
+        active: ActiveLocations,
         geo_map_publisher: GeoMapPublisher,
         metrics: Arc<Metrics>,
     ) -> LocationFilesWatcher {
-        let LocationFilesReport { stamps, unusable, sample, .. } = report;
-        metrics.set_location(sample);
-        LocationFilesWatcher { config, geo_map_publisher, metrics, stamps, unusable }
+        metrics.set_location(active.borrow().sample());
+        LocationFilesWatcher { config, active, geo_map_publisher, metrics }
     }
 
-    pub async fn run(mut self) {
-        let config = self.config.clone();
-        let directories = files(&config).into_iter().filter_map(Path::parent).collect();
+    pub async fn run(self) {
+        let directories = files(&self.config).into_iter().filter_map(Path::parent).collect();
         let mut watch = watch(directories, POLL_INTERVAL).await;
         loop {
+            self.reload_if_changed().await;
             watch.next().await;
-            let changed = read_stamps(&config);
-            if changed == self.stamps {
-                continue;
-            }
-            tokio::time::sleep(SETTLE_TIME).await;
-            // If the thread fails, the reason is logged, and the next round starts another one.
-            if read_stamps(&config) == changed
-                && let Some(result) = read_in_background(config.clone())
-                && let Ok((geo_map, report)) = result.await
-            {
-                self.apply(geo_map, report);
-            }
         }
     }
 
-    fn apply(&mut self, geo_map: GeoMap, report: LocationFilesReport) {
-        report.log_errors();
-        self.stamps = report.stamps;
-        // The previous content of a file stays in use if the file becomes unusable.
-        if report.unusable.iter().zip(&self.unusable).any(|(now, before)| *now && !before) {
-            warn!("location file became unusable, keeping the previous content of all location files");
-            self.metrics.location_reloads.increment(ReloadResult::Rejected);
+    async fn reload_if_changed(&self) {
+        let previous = self.active.borrow().clone();
+        let stamps = read_stamps(&self.config);
+        if stamps == previous.stamps() {
             return;
         }
-        self.unusable = report.unusable;
-        // This rebuilds the map if resolvers have measured orders.
-        if let Some(retired) = block_in_place(|| self.geo_map_publisher.publish(geo_map)) {
+        // The server's own downloads are complete when they appear, and the start may be waiting for them.
+        let is_downloaded = previous.awaited_downloads().iter().any(|path| path.exists());
+        if !is_downloaded {
+            tokio::time::sleep(SETTLE_TIME).await;
+        }
+        // If the thread fails, the reason is logged, and the next round starts another one.
+        if read_stamps(&self.config) == stamps
+            && let Some(result) = read_in_background(self.config.clone(), previous.clone())
+            && let Ok(locations) = result.await
+        {
+            self.apply(locations, &previous);
+        }
+    }
+
+    fn apply(&self, locations: Locations, previous: &Locations) {
+        locations.log_errors();
+        if let Some(retired) = block_in_place(|| self.geo_map_publisher.publish(locations.geo_map())) {
             drop_when_unused(retired);
         }
-        self.metrics.set_location(report.sample);
-        self.metrics.location_reloads.increment(ReloadResult::Applied);
-        info!(prefixes = report.sample.prefixes, orderings = report.sample.orderings, "location files reloaded");
+        let was_unusable = Vec::from_iter(previous.unusable_files().map(|(path, ..)| path));
+        let has_broken = locations.unusable_files().any(|(path, ..)| !was_unusable.contains(&path));
+        let sample = locations.sample();
+        self.metrics.set_location(sample);
+        self.active.send_replace(Arc::new(locations));
+        if has_broken {
+            self.metrics.location_reloads.increment(ReloadResult::Rejected);
+        } else {
+            self.metrics.location_reloads.increment(ReloadResult::Applied);
+            info!(prefixes = sample.prefixes, orderings = sample.orderings, "location files reloaded");
+        }
     }
 }

@@ -37,7 +37,7 @@ impl Offline {
 
     /// Builds the state. `contents` has one entry for each cluster, which is `None` if its objects are unknown.
     pub fn new(loaded: LoadedConfig, contents: Vec<Option<SourceContents>>) -> Offline {
-        let LoadedConfig { mut config, zones, geo_map, .. } = loaded;
+        let LoadedConfig { mut config, zones, locations, .. } = loaded;
         let offline_config = Arc::make_mut(&mut config);
         if let Some(secrets) = &mut offline_config.cluster_secrets {
             secrets.listed = true;
@@ -45,7 +45,7 @@ impl Offline {
         offline_config.health = None;
 
         let (mut publisher, reader) = Publisher::new(config.clone(), &zones, 0);
-        publisher.set_geo_map(geo_map);
+        publisher.set_geo_map(locations.geo_map());
         let mut control = Control::new(publisher, Environment { started: Timestamp::now(), ..Environment::default() });
 
         let mut sources = Vec::new();

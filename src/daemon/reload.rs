@@ -10,13 +10,13 @@ use tokio::task::block_in_place;
 use tracing::{error, info, warn};
 
 use super::loaded_config::LoadedConfig;
-use super::location_files::LocationFilesWatcher;
+use super::location_files::{LocationFilesWatcher, Locations};
 use super::registered_clusters::store_registrations;
 use super::sources::prepare_sources;
 use super::tasks::TaskName;
 use super::{
     Daemon, DaemonError, LISTENERS, bind_peers, check_listener_settings, key_files, notify_supervisor, peering_address,
-    read_location_files, start_driver,
+    start_driver,
 };
 use crate::config::{ActiveConfig, signing};
 use crate::metrics::ReloadResult;
@@ -93,19 +93,16 @@ impl Daemon {
         };
 
         let config = Arc::new(config);
-        let (geo_map, mut location_files) = {
+        let locations = {
             let config = config.clone();
-            let read = tokio::task::spawn_blocking(move || read_location_files(&config));
+            let previous = self.locations.borrow().clone();
+            let read = tokio::task::spawn_blocking(move || Locations::read(&config, Some(&previous)));
             read.await.map_err(|_| DaemonError::TaskEnded { task: "reading the location files".to_owned() })?
         };
-        // The previous content of an unusable file is more useful than new locations of clusters.
-        if let Some(error) = location_files.take_unusable_file() {
-            warn!(
-                error = error.to_string(),
-                "cannot apply the clusters found in Secrets or the regions found on nodes, retrying"
-            );
-            self.apply_discovered_at = Some(Instant::now() + DISCOVERY_RETRY_INTERVAL);
-            return Ok(());
+        // The watcher of the files does not see a change that this read has seen first.
+        let has_other_problems = locations.problems() != self.locations.borrow().problems();
+        if has_other_problems {
+            locations.log_errors();
         }
 
         // Only the warnings that this change causes are logged.
@@ -119,7 +116,7 @@ impl Daemon {
             warn!("{problem}");
         }
 
-        let loaded = LoadedConfig { config, zones, geo_map, location_files, certificates: self.certificates.clone() };
+        let loaded = LoadedConfig { config, zones, locations, certificates: self.certificates.clone() };
         self.apply(PreparedReload { loaded, sources, secrets: None, bound: Vec::new(), peer_listener: None }).await
     }
 
@@ -128,11 +125,12 @@ impl Daemon {
         self.admin_state.reloads.begin();
         let mut config = self.origin.load().map_err(DaemonError::Config)?;
         add_discovered(&mut config, &self.discovered, &self.registrations);
-        let mut loaded = LoadedConfig::read_files(config)?;
+        let previous = self.locations.borrow().clone();
+        let loaded = LoadedConfig::read_files(config, Some(&previous))?;
         check_listener_settings(&loaded.config.listeners, &self.activated)?;
-        // The previous content of an unusable file is better than none.
-        if let Some(error) = loaded.location_files.take_unusable_file() {
-            return Err(DaemonError::LocationFile(error));
+        // A file that breaks while it is in use keeps its content. A new one has none, and may replace one that works.
+        if let Some(error) = loaded.locations.broken_new_file(&self.config) {
+            return Err(DaemonError::LocationFile(error.to_string()));
         }
         let sources =
             prepare_sources(&loaded.config, |cluster| !self.keeps_source(&loaded.config, &cluster.name)).await?;
@@ -260,13 +258,14 @@ impl Daemon {
         loaded: LoadedConfig,
         sources: Vec<(ClusterId, PreparedSource)>,
     ) -> Result<(), DaemonError> {
-        let LoadedConfig { config, zones, geo_map, location_files, certificates } = loaded;
+        let LoadedConfig { config, zones, locations, certificates } = loaded;
         // A watcher must not publish the files of the old configuration after those of the new one.
         self.tasks.stop(&[TaskName::Driver, TaskName::LocationFiles, TaskName::Keys, TaskName::Certificates]).await?;
         self.certificates.replace(&certificates);
 
         let (mut driver, queue) = self.stopped_driver.try_recv().expect("the driver has stopped without an error");
-        let geo_map_publisher = driver.reconfigure(config.clone(), zones.clone(), geo_map);
+        let geo_map_publisher = driver.reconfigure(config.clone(), zones.clone(), locations.geo_map());
+        self.locations.send_replace(Arc::new(locations));
         let was_unlisted = self.config.cluster_secrets.as_ref().is_some_and(|secrets| !secrets.listed);
         let is_listed = config.cluster_secrets.as_ref().is_some_and(|secrets| secrets.listed);
         if was_unlisted && is_listed {
@@ -276,7 +275,8 @@ impl Daemon {
 
         self.admin_state.config.store(Arc::new(ActiveConfig { config: config.clone(), zones }));
         let metrics = self.admin_state.metrics.clone();
-        let location_watcher = LocationFilesWatcher::new(config.clone(), location_files, geo_map_publisher, metrics);
+        let location_watcher =
+            LocationFilesWatcher::new(config.clone(), self.locations.clone(), geo_map_publisher, metrics);
         self.sources.start(&mut self.tasks, sources, &config, driver.handles());
         self.stopped_driver = start_driver(&mut self.tasks, driver, queue);
         self.config = config;

@@ -86,8 +86,8 @@ impl CheckReport {
         self.warnings.extend(certificates.warnings());
         self.warnings.extend(config.location_warnings().iter().map(ToString::to_string));
         self.warnings.extend(config.order_warnings());
-        let (geo_map, location_files) = daemon::read_location_files(config);
-        for error in &location_files.errors {
+        let locations = daemon::Locations::read(config, None);
+        for error in locations.errors() {
             self.add(error.is_warning(), error);
         }
         let contents = self.read_sources(config);
@@ -97,8 +97,7 @@ impl CheckReport {
             return;
         }
         self.problems.extend(signing::validation_problems(config, &zones));
-        let loaded =
-            LoadedConfig { config: config.clone(), zones: Arc::new(zones), geo_map, location_files, certificates };
+        let loaded = LoadedConfig { config: config.clone(), zones: Arc::new(zones), locations, certificates };
         let offline = Offline::new(loaded, contents);
         let control = &offline.control;
         let inspector = offline.inspector();

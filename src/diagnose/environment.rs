@@ -54,7 +54,7 @@ pub fn run(path: &Path, stubs: &[SocketAddr], report: &mut FindingSink<'_>) {
                 let text = format!("{} and its zone files are valid", path.display());
                 report("configuration", &Finding::passed(text));
             }
-            for warning in loaded.location_files.errors.iter().filter(|error| error.is_warning()) {
+            for warning in loaded.locations.errors().filter(|error| error.is_warning()) {
                 report("location", &Finding::warned(warning.to_string()));
             }
             check_environment(&loaded, report);

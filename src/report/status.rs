@@ -13,7 +13,7 @@ use signpost_core::health::{AddressState, HealthMonitor, VoterStatus};
 use signpost_core::index::ObjectKind;
 use signpost_core::model::health::ProbedAddress;
 use signpost_core::model::{ClusterId, Health, Label, Reason, count_of};
-use signpost_core::settings::{Config, Schema};
+use signpost_core::settings::Schema;
 
 pub use self::control_plane::ControlPlaneStatus;
 pub use self::names::{NameExamples, NameSummary};
@@ -490,20 +490,8 @@ impl fmt::Display for HealthSummary {
 const CONFIG_DIFFERS: &str = "an instance there has another `order`, `clients` or `returnAfter`, or other clusters or weights; \
     give all instances the same configuration";
 
-/// Returns a sentence for each location database whose file does not exist. A new pod has to download its own.
-pub fn missing_databases(config: &Config) -> Vec<String> {
-    let mut problems = Vec::new();
-    for database in config.location.databases.iter().filter(|database| !config.is_publishing && !database.file.exists())
-    {
-        let cause =
-            if database.url.is_some() { "is not downloaded (the log has the reason)" } else { "does not exist" };
-        problems.push(format!(
-            "the location database {} {cause}, so clients may get distant clusters",
-            database.file.display()
-        ));
-    }
-    problems
-}
+/// First words of each of [`ServerStatus::problems`] that concerns a file with the locations of clients.
+pub const LOCATION_PROBLEM: &str = "the location file";
 
 /// Description of a probe for which [`HealthMonitor::is_misconfigured`] holds.
 pub(super) const MISCONFIGURED: &str = "has never succeeded in any cluster, and is probably misconfigured";

@@ -1,6 +1,6 @@
 //! Regions and availability zones of clusters, as found in the labels of their nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
 use signpost_core::model::{ClusterPlace, Label};
@@ -12,7 +12,9 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub struct DiscoveredPlaces {
     places: Mutex<BTreeMap<Label, ClusterPlace>>,
-    /// Notification that the region or availability zones of a cluster have changed.
+    /// Clusters whose source is about to read the nodes for the first time.
+    pending: Mutex<BTreeSet<Label>>,
+    /// Notification that the region or availability zones of a cluster have changed, or are no longer pending.
     pub changed: Notify,
 }
 
@@ -26,6 +28,22 @@ impl DiscoveredPlaces {
             self.changed.notify_one();
         }
         has_changed
+    }
+
+    /// Announces that the nodes of a cluster are about to be read. The start of the server waits for the result.
+    pub fn begin_pending(&self, cluster: &Label) {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner).insert(cluster.clone());
+    }
+
+    /// Ends the wait for the nodes of a cluster: its place is [set](Self::set), or its API server does not list them.
+    pub fn end_pending(&self, cluster: &Label) {
+        if self.pending.lock().unwrap_or_else(PoisonError::into_inner).remove(cluster) {
+            self.changed.notify_one();
+        }
+    }
+
+    pub fn is_pending(&self, cluster: &Label) -> bool {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner).contains(cluster)
     }
 
     /// Copies the regions and availability zones into the configuration. Reports whether anything has

@@ -225,10 +225,11 @@ impl CaseFederation {
     /// Publishes the objects and returns a responder for them.
     pub fn publish(&self, loaded: &LoadedConfig, source: ObjectSource<'_>) -> TestResponder {
         let config = &loaded.config;
-        let (geo_map, places) = signpost::daemon::read_location_files(config);
-        assert!(places.errors.is_empty(), "{}: {:?}", self.title, places.errors);
+        let locations = signpost::daemon::Locations::read(config, None);
+        let errors = Vec::from_iter(locations.errors());
+        assert!(errors.is_empty(), "{}: {errors:?}", self.title);
         let (mut publisher, reader) = Publisher::new(Arc::new(self.simulated_config(config)), &loaded.zones, 1);
-        publisher.set_geo_map(geo_map);
+        publisher.set_geo_map(locations.geo_map());
         let mut control = Control::new(publisher, Environment::default());
         self.suspect.iter().for_each(|address| control.assume_health(*address, Health::Suspect));
         self.down.iter().for_each(|address| control.assume_health(*address, Health::Down));

@@ -3,18 +3,23 @@
 use std::fs;
 use std::io::Read;
 use std::net::{IpAddr, TcpListener};
-use std::time::UNIX_EPOCH;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
 
 use ipnet::IpNet;
-use rustix::process::Signal;
 use signpost_core::location::mmdb_writer as mmdb;
-use signpost_testkit::demo::{DEADLINE, Demo, DemoServer, EXTERNAL, SERVICE, run};
+use signpost_testkit::demo::{APPLIED, DEADLINE, Demo, DemoServer, EXTERNAL, SERVICE, reload, run};
 use signpost_testkit::dig::sorted_addresses;
+use signpost_testkit::scripted_api::{ApiRequest, ObjectKind, ScriptedApi, ScriptedFault};
 use signpost_testkit::{check_equal, free_port, loopback, wait_for, web};
 
 /// Clients in Iowa, near the first two clusters, and in Belgium, near the third one.
 const IOWA: &str = "192.0.2.0/24";
 const BELGIUM: &str = "198.51.100.0/24";
+
+const UNUSABLE_FILES: &str = "signpost_location_unreadable_files";
+const FAILED_DOWNLOADS: &str = r#"signpost_location_downloads_total{result="rejected"}"#;
 
 fn database(iowa: &str, belgium: &str) -> Vec<u8> {
     let values = [mmdb::city(41.3, -95.9, "US", "NA"), mmdb::city(50.5, 3.8, "BE", "EU")];
@@ -43,6 +48,82 @@ fn wait_for_answer(server: &DemoServer, subnet: &str, expected: &[IpAddr]) {
         let seen = server.external().with_subnet(subnet).address_set(SERVICE, "A")?;
         if seen == expected { Ok(()) } else { Err(format!("{seen:?}, not {expected:?}")) }
     });
+}
+
+fn status_contains(server: &DemoServer, text: &str) -> bool {
+    server.admin("/status").expect("a status").1.contains(text)
+}
+
+fn wait_for_failed_downloads(server: &DemoServer, count: f64) {
+    wait_for("downloads fail", DEADLINE, || check_equal(server.metric(FAILED_DOWNLOADS) >= count, true));
+}
+
+#[test]
+fn a_reload_reads_a_database_again_only_if_a_location_changes() {
+    let server = DemoServer::start(demo(), &[]);
+    server.demo.edit_config("ttl: 180", "ttl: 60");
+    reload(&server, APPLIED);
+    wait_for_answer(&server, BELGIUM, &sorted_addresses(&EXTERNAL[2..]));
+    server.demo.edit_config("region: europe-west1", "region: australia-southeast1");
+    reload(&server, APPLIED);
+    wait_for_answer(&server, BELGIUM, &american_clusters());
+
+    let count = |text| server.log().iter().filter(|line| line.contains(text)).count();
+    let texts = ["configuration reloaded", "location database read"];
+    wait_for("one read at the start, and one for the new region", DEADLINE, || check_equal(texts.map(count), [2, 2]));
+}
+
+#[test]
+fn the_first_answer_has_the_region_from_the_nodes_or_from_the_snapshot() {
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let api = runtime.block_on(ScriptedApi::start());
+    let demo = demo();
+    let manifest = |name| -> serde_json::Value {
+        let text = fs::read_to_string(demo.manifest(3, name)).expect("the demo has this file");
+        serde_saphyr::from_str(&text).expect("a manifest")
+    };
+    api.put(ObjectKind::Service, manifest("my-service.yaml"));
+    api.put(ObjectKind::EndpointSlice, manifest("my-service-endpointslices.yaml")["items"][0].clone());
+    api.set_nodes(&[("europe-west1", "europe-west1-d")]);
+    // The nodes arrive after the other objects.
+    api.add_fault(ApiRequest::Nodes, ScriptedFault::SlowBody(Duration::from_millis(2)));
+    fs::write(demo.path().join("config/kubeconfig"), api.kubeconfig("good")).expect("the test directory is writable");
+    demo.edit_config(
+        "manifests: demo/cluster-3\n    region: europe-west1\n    availabilityZones: [europe-west1-d]",
+        "kubeconfig: {file: kubeconfig}",
+    );
+    let config = demo.read_config() + "state: {directory: state}\n";
+    let start = |demo: Demo| {
+        demo.write_config(&config);
+        let server = DemoServer::start(demo, &[]);
+        let answer = server.external().with_subnet(BELGIUM).address_set(SERVICE, "A");
+        assert_eq!(answer, Ok(sorted_addresses(&EXTERNAL[2..])));
+        assert_eq!(server.process.terminate(DEADLINE).code(), Some(0));
+        server.demo
+    };
+    let demo = start(demo);
+    api.set_running(false);
+    start(demo);
+}
+
+#[test]
+fn readiness_waits_while_a_failed_download_is_repeated() {
+    let is_up = Arc::new(AtomicBool::new(false));
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let url = format!("http://{}/cities", listener.local_addr().expect("an address"));
+    let site_is_up = is_up.clone();
+    web::serve(listener, move |_| site_is_up.load(Ordering::Relaxed).then(|| database(IOWA, BELGIUM)));
+    let demo = Demo::new();
+    let location = format!("{{databases: [{{url: '{url}', file: cities.mmdb}}]}}\nlimits: {{syncWait: 600s}}");
+    demo.edit_config("{places: []}", &location);
+
+    let server = DemoServer::spawn(demo, &[]);
+    wait_for_failed_downloads(&server, 2.0);
+    let reason = format!("{}: not downloaded", server.demo.path().join("config/cities.mmdb").display());
+    wait_for("only the database is missing", DEADLINE, || server.readyz_is("503", &reason));
+    is_up.store(true, Ordering::Relaxed);
+    wait_for("the server is ready", DEADLINE, || server.readyz_is("200", "ok"));
+    assert_eq!(server.external().with_subnet(IOWA).address_set(SERVICE, "A"), Ok(american_clusters()));
 }
 
 #[test]
@@ -75,7 +156,7 @@ fn measured_times_take_precedence_over_locations_and_are_reloaded() {
 }
 
 #[test]
-fn location_files_are_reloaded_unless_one_is_unusable() {
+fn location_files_are_reloaded_and_a_broken_one_blocks_no_other_change() {
     let server = DemoServer::start(demo(), &[]);
     let european_clusters = sorted_addresses(&EXTERNAL[2..]);
     let write = |name: &str, octets: &[u8]| {
@@ -99,38 +180,36 @@ fn location_files_are_reloaded_unless_one_is_unusable() {
     server.find_log_line(&["offices:2", "the-moon", "the line is ignored"]).expect("one log line");
     server.find_log_line(&["offices:3", "192.0.2.1/8", "bits set"]).expect("one log line");
 
-    // A truncated database is rejected, and the previous content of all files stays.
+    // A truncated database is rejected, and its previous content stays.
     let whole = database(BELGIUM, IOWA);
     write("cities.mmdb", &whole[..whole.len() / 2]);
     wait_for_reloads("rejected", 1.0);
     server.find_log_line(&["cities.mmdb", "damaged"]).expect("one log line");
     wait_for_answer(&server, IOWA, &european_clusters);
     wait_for_answer(&server, BELGIUM, &european_clusters);
-    // While the database is unusable, a reload of the configuration is also rejected.
-    server.process.signal(Signal::HUP);
-    wait_for("the configuration is rejected", DEADLINE, || {
-        match server.metric("signpost_config_reloads_total{result=\"rejected\"}") {
-            1.0 => Ok(()),
-            count => Err(format!("{count}")),
-        }
-    });
+    assert_eq!(server.metric(UNUSABLE_FILES), 1.0);
+    assert!(status_contains(&server, "its previous content stays in use"));
+    reload(&server, APPLIED);
+    wait_for_answer(&server, BELGIUM, &european_clusters);
+    write("offices", b"");
+    wait_for_answer(&server, IOWA, &american_clusters());
     wait_for_answer(&server, BELGIUM, &european_clusters);
 
+    // A broken file must not take the place of another one.
+    write("other.mmdb", b"no database");
+    server.demo.edit_config("cities.mmdb", "other.mmdb");
+    reload(&server, r#"signpost_config_reloads_total{result="rejected"}"#);
+    server.demo.edit_config("other.mmdb", "cities.mmdb");
+
     write("cities.mmdb", &whole);
-    wait_for_reloads("applied", 2.0);
-    write("offices", b"");
+    wait_for_reloads("applied", 3.0);
+    assert_eq!(server.metric(UNUSABLE_FILES), 0.0);
     wait_for_answer(&server, IOWA, &european_clusters);
     wait_for_answer(&server, BELGIUM, &american_clusters());
 
     // Changes of the files still have an effect after a reload of the configuration.
     server.demo.edit_config("ttl: 180", "ttl: 60");
-    server.process.signal(Signal::HUP);
-    wait_for("the configuration is applied", DEADLINE, || {
-        match server.metric("signpost_config_reloads_total{result=\"applied\"}") {
-            1.0 => Ok(()),
-            count => Err(format!("{count}")),
-        }
-    });
+    reload(&server, APPLIED);
     wait_for_answer(&server, BELGIUM, &american_clusters());
     write("offices", format!("{BELGIUM} europe-west1\n").as_bytes());
     wait_for_answer(&server, BELGIUM, &european_clusters);
@@ -154,7 +233,7 @@ fn an_unusable_location_file_does_not_prevent_the_start() {
 
     let server = DemoServer::start(demo, &[]);
     wait_for_answer(&server, BELGIUM, &sorted_addresses(&EXTERNAL[2..]));
-    assert_eq!(server.metric("signpost_location_unreadable_files"), 1.0);
+    assert_eq!(server.metric(UNUSABLE_FILES), 1.0);
     fs::write(server.demo.path().join("config/cities.mmdb"), database(IOWA, BELGIUM))
         .expect("the test directory is writable");
     wait_for_answer(&server, IOWA, &american_clusters());
@@ -286,13 +365,14 @@ fn an_explanation_names_the_prefix_and_the_source_of_a_location() {
 fn the_status_reports_a_database_until_it_is_downloaded() {
     let demo = Demo::new();
     let url = format!("http://{}/cities", loopback(free_port()));
-    demo.edit_config("{places: []}", &format!("{{databases: [{{url: '{url}', file: cities.mmdb}}]}}"));
+    let location = format!("{{databases: [{{url: '{url}', file: cities.mmdb}}]}}\nlimits: {{syncWait: 1s}}");
+    demo.edit_config("{places: []}", &location);
     let server = DemoServer::start(demo, &[]);
-    let is_reported = || server.admin("/status").expect("a status").1.contains("cities.mmdb is not downloaded");
-    assert!(is_reported());
+    let reports = || (status_contains(&server, "cities.mmdb is not downloaded"), server.metric(UNUSABLE_FILES));
+    assert_eq!(reports(), (true, 1.0));
     fs::write(server.demo.path().join("config/cities.mmdb"), database(IOWA, BELGIUM))
         .expect("the test directory is writable");
-    assert!(!is_reported());
+    wait_for("the problem ends", DEADLINE, || check_equal(reports(), (false, 0.0)));
 }
 
 #[test]
@@ -318,13 +398,12 @@ fn a_database_is_downloaded_and_refreshed_and_survives_failed_downloads() {
 
     fs::File::open(&file).and_then(|file| file.set_modified(UNIX_EPOCH)).expect("the file exists");
     wait_for_answer(&server, BELGIUM, &american_clusters());
-    for count in 1..=4 {
-        server.demo.edit_config("secret-", "secret--");
-        let failures = || server.metric(r#"signpost_location_downloads_total{result="rejected"}"#);
-        wait_for("a failed download", DEADLINE, || check_equal(failures(), count.into()));
-        assert_eq!(fs::read(&file).ok().as_ref(), Some(&second));
-    }
+    // A new URL starts a download, whose repetitions get the other responses.
+    server.demo.edit_config("secret-", "secret--");
+    wait_for_failed_downloads(&server, 4.0);
+    assert_eq!(fs::read(&file).ok(), Some(second));
     wait_for_answer(&server, BELGIUM, &american_clusters());
     let count = |text| server.log().iter().filter(|line| line.contains(text)).count();
-    wait_for("warnings without the URL", DEADLINE, || check_equal(["not downloaded", "secret-"].map(count), [4, 0]));
+    wait_for("warnings", DEADLINE, || check_equal(count("not downloaded") >= 4, true));
+    assert_eq!(count("secret-"), 0, "the log omits the URL");
 }

@@ -42,7 +42,7 @@ mod version;
 mod watch;
 
 pub use self::access::{Access, AccessError, read_kubeconfig};
-pub use self::backoff::BackoffConfig;
+pub use self::backoff::{Backoff, BackoffConfig};
 pub use self::body::ResponseBody;
 pub use self::client::{ApiClient, BuiltRequest};
 pub use self::collection::{Collection, collection_path};

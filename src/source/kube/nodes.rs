@@ -5,6 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::TryFutureExt;
 use serde::Deserialize;
@@ -17,6 +18,8 @@ use tokio::time::{Instant, sleep};
 use super::cluster::ClusterContext;
 use crate::config::is_topology;
 
+/// Time between two checks whether an API server that was unreachable at the start has responded to the other lists.
+const CONTACT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Number of nodes per page. The metadata of a node takes a few kB.
 const PAGE_SIZE: u32 = 500;
 /// Maximum number of pages of Nodes that are listed to find a cluster's location. More hardly add regions or zones.
@@ -98,9 +101,11 @@ pub async fn follow_place(context: &ClusterContext) {
     if !context.feed.config.location_from_nodes {
         return;
     }
+    context.feed.discovered.begin_pending(cluster);
     let mut has_failed = false;
     loop {
         context.connection.wait_while_throttled().await;
+        let had_contact = context.feed.status.last_contact().is_some();
         // Another cluster behind the same name has other nodes.
         let result = context.confirm_identity().and_then(|()| fetch_place(api)).await;
         let had_failed = std::mem::replace(&mut has_failed, result.is_err());
@@ -119,6 +124,14 @@ pub async fn follow_place(context: &ClusterContext) {
                 tracing::warn!(%cluster, error, "cannot read region and availability zones from nodes, retrying");
             }
         }
+        // The start waits for a cluster that becomes reachable late, so its nodes are read as soon as its objects are.
+        if has_failed && !had_contact {
+            while context.feed.status.last_contact().is_none() {
+                sleep(CONTACT_CHECK_INTERVAL).await;
+            }
+            continue;
+        }
+        context.feed.discovered.end_pending(cluster);
         sleep(if has_failed { api.timing().missing_kind_interval } else { api.timing().node_list_interval }).await;
     }
 }

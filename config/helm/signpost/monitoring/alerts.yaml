@@ -231,7 +231,7 @@ groups:
           summary: "{{ $labels.instance }} rejected its new configuration. The log shows the error."
           runbook: docs/operations.md#signpostreloadrejected
       - alert: SignpostDownloadsFail
-        # A failed download is repeated after 10 minutes, so only a success shows the end of the cause.
+        # A failed download is repeated within 10 minutes, so only a success shows the end of the cause.
         expr: >-
           increase(signpost_location_downloads_total{result="rejected"}[25m]) > 0
           unless ignoring (result) increase(signpost_location_downloads_total{result="applied"}[25m]) > 0
@@ -240,6 +240,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot download a location database."
           runbook: docs/operations.md#signpostdownloadsfail
+      - alert: SignpostLocationFileUnusable
+        expr: signpost_location_unreadable_files > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a missing or broken location file. Clients may get distant clusters."
+          runbook: docs/operations.md#signpostlocationfileunusable
       - alert: SignpostSnapshotsFail
         # A failed write is repeated after a minute.
         expr: increase(signpost_snapshot_writes_total{result="failed"}[90s]) > 0

@@ -119,6 +119,8 @@ impl GeoMap {
     }
 
     /// Builds the map like [`GeoMap::new`]. The networks in `measured` take precedence over all locations.
+    ///
+    /// A reload keeps the map while the daemon's `MapInputs` are equal. They must have each setting that is read here.
     pub fn with_round_trips(
         config: &Config,
         measured: BTreeMap<IpNet, RoundTrips>,
