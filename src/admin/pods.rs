@@ -75,7 +75,8 @@ impl PodSearch {
         Ok(forward)
     }
 
-    fn first_answering(&self) -> Option<PortForward> {
+    /// Connects to the first pod that answers. Standard error only shows why earlier places were skipped.
+    pub fn first_answering(&self) -> Option<PortForward> {
         // Pods that are not ready come after all clusters, because their nodes may be dead.
         let mut unready = Vec::new();
         for context in &self.contexts {

@@ -11,6 +11,7 @@ mod first_file;
 mod forwarding;
 mod helm;
 mod load_balancers;
+mod locations;
 mod monitoring;
 mod new_peers;
 mod release;

@@ -9,6 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 
 use super::file::ProductionFile;
+use super::locations::warn_of_missing_locations;
 use super::rollout::Rollout;
 use crate::config::shell_word;
 use crate::setup::accounts::NAMESPACE;
@@ -120,6 +121,7 @@ impl HelmCommand {
             }
         };
         if status.success() {
+            warn_of_missing_locations(cluster).await;
             return Ok(());
         }
         let log = fs::read_to_string(&self.log).unwrap_or_default().trim().to_owned();

@@ -13,7 +13,7 @@ use crate::setup::object::KubeObject;
 use crate::setup::text::items;
 
 /// Labels of the chart's pods and Services.
-const SELECTOR: &str = "app.kubernetes.io/name=signpost,app.kubernetes.io/component=serve";
+pub const SELECTOR: &str = "app.kubernetes.io/name=signpost,app.kubernetes.io/component=serve";
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Duration of a wait after which it is reported.
