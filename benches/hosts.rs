@@ -33,7 +33,7 @@ const SCENARIOS: [(&str, u32); 3] = [
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    memory::coalesce_freed_memory();
+    memory::configure_allocator();
     if let Some(routes_per_service) = std::env::args().skip_while(|word| word != CHILD).nth(1) {
         return measure(routes_per_service.parse()?);
     }

@@ -192,7 +192,7 @@ fn measure(options: &Options) -> Result<(), Box<dyn Error>> {
     let [services] = options.sizes[..] else { return Err("expected one size".into()) };
     let federation = LargeFederation { services, clusters: options.clusters, endpoints: options.endpoints };
     // The daemon has the same setting.
-    memory::coalesce_freed_memory();
+    memory::configure_allocator();
     let mut bench = Bench::new(federation)?;
     bench.build()?;
     bench.measure_updates();

@@ -129,7 +129,7 @@ impl From<EndedTask> for DaemonError {
 /// Runs the server until SIGTERM or SIGINT. With `watches`, a change of the configuration file causes a reload.
 pub fn serve(origin: ConfigOrigin, watches: bool) -> Result<(), DaemonError> {
     let activated = ActivatedSockets::from_environment().map_err(DaemonError::Activation)?;
-    memory::coalesce_freed_memory();
+    memory::configure_allocator();
     crate::pacing::enable();
     open_files::raise_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(DaemonError::Runtime)?;

@@ -132,7 +132,7 @@ fn bench(options: &Options) -> Result<(), Box<dyn Error>> {
         options.rate,
     );
     // The daemon has the same setting.
-    memory::coalesce_freed_memory();
+    memory::configure_allocator();
     let daemon = TestDaemon::start(federation)?;
     let start = Instant::now();
     for cluster in 0..federation.clusters {

@@ -50,16 +50,22 @@ pub fn move_to_huge_pages<T>(values: &mut [T]) {
     }
 }
 
-/// Makes the allocator merge each small block with its free neighbours immediately. Call it at the start,
-/// because it also merges the blocks that are already free.
-///
-/// By default, glibc merges small blocks only when a large one is freed. That blocks the core of a worker for
-/// about 4 ms while 100,000 services change.
-pub fn coalesce_freed_memory() {
+/// Changes two defaults of glibc's allocator. Call it at the start, because it also merges the blocks that are already free.
+pub fn configure_allocator() {
     #[cfg(all(target_os = "linux", target_env = "gnu", not(any(loom, miri))))]
-    // SAFETY: the call sets a parameter of the allocator under the allocator's lock (mallopt(3)).
+    // SAFETY: each call sets a parameter of the allocator under the allocator's lock (mallopt(3)).
     unsafe {
+        /// Size in bytes from which a block gets its own mapping.
+        const LARGE_BLOCK: libc::c_int = 4 << 20;
+
+        // By default, small blocks are only merged when a large one is freed. That blocks the core of a worker for about 4 ms
+        // while 100,000 services change.
         libc::mallopt(libc::M_MXFAST, 0);
+        // By default, freeing a large block raises this threshold up to 32 MiB. The heaps of several threads then keep the
+        // buffers of earlier location databases, 70 MiB after two reloads.
+        libc::mallopt(libc::M_MMAP_THRESHOLD, LARGE_BLOCK);
+        // glibc has the same ratio between the two thresholds while it adjusts them itself.
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 2 * LARGE_BLOCK);
     }
 }
 
