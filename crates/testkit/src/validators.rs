@@ -116,6 +116,10 @@ fn start_resolvers(sandbox: &Sandbox) -> Vec<Process> {
     let directory = sandbox.directory.path().display();
     sandbox.shell("rndc-confgen -a -c rndc.key; mkdir kresd").expect("BIND creates a key");
     let ds = sandbox.shell("dnssec-dsfromkey -2 -f root.key . | cut -d ' ' -f 4-").expect("a DS record");
+    // unbound can need some seconds to give up on a dead name server. Newer versions then drop the answers for clients that have
+    // waited for 1.9 s. These clients only ask again after 5 s, so a slow request would count as a failed one.
+    let can_discard = sandbox.shell("unbound-checkconf -o discard-timeout /dev/null").is_ok();
+    let keep_clients = if can_discard { "  discard-timeout: 0\n" } else { "" };
     let configurations = [
         (
             "unbound.conf",
@@ -123,7 +127,7 @@ fn start_resolvers(sandbox: &Sandbox) -> Vec<Process> {
                 "server:\n  interface: {unbound}\n  interface: {PUBLIC_RESOLVER}\n  access-control: 0.0.0.0/0 allow\n  \
                  directory: {directory}\n  username: \"\"\n  chroot: \"\"\n  pidfile: \"\"\n  \
                  use-syslog: no\n  do-not-query-localhost: no\n  module-config: \"validator iterator\"\n  val-log-level: 2\n  \
-                 aggressive-nsec: yes\n  root-hints: root.hints\n  trust-anchor-file: root.key\n\
+                 aggressive-nsec: yes\n  root-hints: root.hints\n  trust-anchor-file: root.key\n{keep_clients}\
                  remote-control:\n  control-enable: yes\n  control-interface: {directory}/unbound.socket\n"
             ),
         ),
