@@ -35,8 +35,8 @@ pub fn prefer_huge_pages<T>(memory: &mut [MaybeUninit<T>]) {
     );
 }
 
-/// Asks the kernel to move a large slice to huge pages (needs Linux 6.1). The move
-/// is needed because the allocator often reuses memory that already consists of normal pages.
+/// Asks the kernel to move a large slice to huge pages (needs Linux 6.1). The move is needed because the allocator often reuses
+/// memory that already consists of normal pages.
 pub fn move_to_huge_pages<T>(values: &mut [T]) {
     if size_of_val(values) > HUGE_PAGE_SIZE {
         // Includes the huge pages at both ends, which also contain neighbouring memory.
@@ -50,7 +50,8 @@ pub fn move_to_huge_pages<T>(values: &mut [T]) {
     }
 }
 
-/// Changes two defaults of glibc's allocator. Call it at the start, because it also merges the blocks that are already free.
+/// Makes glibc's allocator merge small blocks and return large ones as soon as they are freed. Call it at the start, because it
+/// also merges the blocks that are already free.
 pub fn configure_allocator() {
     #[cfg(all(target_os = "linux", target_env = "gnu", not(any(loom, miri))))]
     // SAFETY: each call sets a parameter of the allocator under the allocator's lock (mallopt(3)).

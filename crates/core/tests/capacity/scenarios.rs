@@ -307,7 +307,7 @@ pub const REGION_LOST: Scenario = mended("region-lost", |c| {
     c.max_replicas[2] = 90;
 });
 
-/// The same, but no autoscaler may add a pod.
+/// Loss of a region as in [`REGION_LOST`], with each autoscaler already at its `maxReplicas`.
 pub const REGION_LOST_WITHOUT_ROOM: Scenario = no_harm("region-lost-without-room", |c| {
     (REGION_LOST.change)(c);
     c.max_replicas = c.initial_pods;

@@ -329,7 +329,7 @@ fn the_history_has_the_start_the_lack_of_room_and_the_end() {
     pair.control.put(B, Object::Autoscaler(autoscaler(1.15)));
     let stuck = "a is overloaded for ns/s0 (load 1.35, 10 of 10 pods ready); no other cluster takes its clients";
     assert_eq!(sentences(pair.control.step()), [stuck]);
-    // Room that comes and goes does not fill the history.
+    // Further changes of the room in `b` update the receivers, but add no events.
     for load in [0.5, 1.15, 0.5] {
         pair.control.put(B, Object::Autoscaler(autoscaler(load)));
         assert!(sentences(pair.control.step()).is_empty());
